@@ -62,12 +62,7 @@ class OpenHolds:
         self._suspects = self._find_suspects() if request.full_window else []
         self._missed = next(self._find_missed_holders(), None)
         min_wait_s = compute_min_wait_age_s(request.window_s, request.policy)
-        # An unattended `revoke` never acts on a deadlock between clients that retry, so it does not
-        # need to wait for proof of one.
-        with_retries = request.awaits_stuck_holds
-        self._waits = PendingWaits(
-            collector.readers, collector.prior_runs, min_wait_s, with_retries=with_retries
-        )
+        self._waits = PendingWaits(collector.readers, collector.prior_runs, min_wait_s)
 
     def build_outlook(self, now: float) -> Outlook:
         """Return the current state of these holds, for the wait rules."""

@@ -7,7 +7,6 @@ from lockdoctor.core.evidence import (
     keys,
     leads,
     processes,
-    queue,
     renewals,
     shared_sessions,
     short_holds,
@@ -82,7 +81,6 @@ NEVER: dict[Sentence, str] = {
     UndeterminedReason.READ_FAILED: _ANSWERED,
     UndeterminedReason.NO_TTL: _ANSWERED,
     UndeterminedReason.RUN_ENDED: _ANSWERED,
-    queue.NoSingleBreak: "no cycle of a world needs two ends; test_wait_graph.py has some",
 }
 """Statements that no world produces, with the reason. The simulation fails if one occurs."""
 

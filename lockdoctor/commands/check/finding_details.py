@@ -9,7 +9,6 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import Held, LimitSource
 from lockdoctor.core.evidence.keys import SessionsGrew
 from lockdoctor.core.evidence.queue import (
-    CheapestBreak,
     GaveUp,
     GaveUpEarlier,
     NoHandOver,
@@ -38,7 +37,6 @@ _SUMMARIZED_EVIDENCE = (
     GaveUp,
     GaveUpEarlier,
     WaitCycle,
-    CheapestBreak,
 )
 """Evidence types that the description of a leak, deadlock or blocked queue already covers."""
 

@@ -130,8 +130,6 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """For locks that block waiters now: their previous holds in etcd's old revisions."""
     earlier_waiters: Mapping[Hold, EarlierWaiters] = {}
     """The waiters that gave up behind each hold before the run, as far as old revisions show."""
-    confirmed_waits: frozenset[tuple[Hold, LeaseId]] = frozenset()
-    """The (hold, session) pairs in `PriorRuns.queued_since` that this run saw still waiting."""
     awaited_readers: Mapping[Hold, bytes] = {}
     """For each writer of go-etcd-lock that waits for readers, the oldest reader's key."""
     outside_queues: Sequence[TimedQueue] = ()

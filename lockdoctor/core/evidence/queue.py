@@ -293,14 +293,12 @@ class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
     stood_s: float
     """How long the cycle was seen unchanged."""
     has_retries: bool = False
-    """Whether one of the sessions waits by retrying, with a new key for each attempt."""
+    """Always false, and kept because it is a field in JSON."""
 
     def sentence(self) -> str:
         text = "The session waits behind its own key"
         if len(self.ring) > 1:
             text = f"{count(self.sessions, 'session')} wait for each other in a cycle"
-        if self.has_retries:
-            return f"{text}, and have been retrying for {lower_bound(self.stood_s)}."
         return f"{text}, unchanged for {lower_bound(self.stood_s)}."
 
 
@@ -320,33 +318,6 @@ class SameCandidate(Evidence, frozen=True, tag="same-candidate"):
             "A waiter has the same value as the leader. If the value names the candidate, it waits"
             " behind its own key."
         )
-
-
-class CheapestBreak(Evidence, frozen=True, tag="least-harm"):
-    """
-    Of the sessions without which a cycle would end, the one with the fewest keys and waiters.
-
-    It may be running a healthy job, so no sentence recommends it.
-    """
-
-    lease: LeaseId
-    keys: int
-    """The number of keys that revoking the lease would delete, among those that were read."""
-    waiters: int
-    """The number of waiters for the locks that the session holds."""
-
-    def sentence(self) -> str:
-        return (
-            f"The cycle depends on lease {hex_id(self.lease)}, which has {count(self.keys, 'key')}."
-            f" Its locks have {count(self.waiters, 'waiter')}."
-        )
-
-
-class NoSingleBreak(Evidence, frozen=True, tag="no-single-way-out"):
-    """Several cycles overlap, and one of them would remain without any one session."""
-
-    def sentence(self) -> str:
-        return "Several cycles overlap, so they do not all end with any one session."
 
 
 class HolderWaits(Evidence, frozen=True, tag="holder-waits"):

@@ -19,7 +19,6 @@ from lockdoctor.core.inference.hold_end import (
     decide_ending,
     has_expired,
 )
-from lockdoctor.core.inference.retries import MIN_WAIT_S, Attempt
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.grouping import BUILT_IN, QueueId, queue_of, queue_of_key
@@ -27,6 +26,9 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, Lock, LockKey
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
+
+MIN_WAIT_S = 0.5
+"""The minimum time in a queue that counts as waiting. Go's TryLock leaves immediately."""
 
 
 class HoldStart(NamedTuple):
@@ -103,7 +105,7 @@ class QueueState:
     gave_up: int = 0
     """The number of keys that left without acquiring the lock, including expired waiters."""
     gave_up_at: dict[LeaseId, float] = field(default_factory=dict)
-    attempts: dict[LeaseId, list[Attempt]] = field(default_factory=dict)
+    tried: set[LeaseId] = field(default_factory=set)
     blocked_at: float | None = None
     long_hold_ended_at: float | None = None
     """When the latest hold longer than MAX_BRIEF_HOLD_S ended."""
@@ -160,14 +162,13 @@ class QueueState:
         waited_s = seen_at - self.since if lived_s is None else lived_s
         if key.key not in held:
             self.gave_up += 1
-            attempts = self.attempts.setdefault(key.lease_id, [])
+            self.tried.add(key.lease_id)
             # A key that leaves immediately, as with Go's TryLock, does not count as a wait.
             if waited_s >= MIN_WAIT_S:
                 self.gave_up_at[key.lease_id] = seen_at
-                attempts.append(Attempt(seen_at - waited_s, seen_at))
             yield Move.GAVE_UP, key, waited_s
             return
-        self.attempts.clear()
+        self.tried.clear()
         began = self.began.pop(key.key, None)
         if began is None and key.key not in self.first_holders:
             # The key reached the front, but may have been waiting for a nested key the whole time.
@@ -353,8 +354,8 @@ class QueueActivity(Struct, frozen=True, kw_only=True):
     """The number of keys whose lease expired while they waited."""
     gave_up_at: Mapping[LeaseId, float] = {}
     """For each lease whose key gave up after waiting, when that last happened."""
-    attempts: Mapping[LeaseId, Sequence[Attempt]] = {}
-    """For each lease, its failed attempts behind the current hold. TryLock polling is excluded."""
+    tried: frozenset[LeaseId] = frozenset()
+    """The sessions that gave up behind the current hold, even at once, as TryLock does."""
     blocked_at: float | None = None
     """When the current hold was first seen blocking a waiter, however briefly."""
     ended: tuple[WatchedEnd, ...] = ()
@@ -475,7 +476,7 @@ def _summarize_queue(
         gave_up=state.gave_up - expired_waiters,
         expired_waiters=expired_waiters,
         gave_up_at=gave_up_at,
-        attempts=state.attempts,
+        tried=frozenset(state.tried),
         blocked_at=state.blocked_at,
         ended=ended,
         began={state.members[key].hold: beginning for key, beginning in state.began.items()},

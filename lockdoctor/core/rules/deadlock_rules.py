@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple, TypeAlias
@@ -12,15 +12,13 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.queue import (
     MIN_WAIT_AGE_S,
-    CheapestBreak,
     CycleEdge,
     HolderWaits,
-    NoSingleBreak,
     WaitCycle,
 )
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockId
+from lockdoctor.core.locks.locks import Hold, Kind, LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import (
@@ -50,11 +48,8 @@ from lockdoctor.core.rules.wait_graph import (
 MAX_CYCLE_NOTES = 3
 """The maximum number of notes on cycles in which every hold is still within its limit."""
 
-QueuedSessions: TypeAlias = Mapping[LockId, Mapping[LeaseId, float]]
-"""
-For each lock, the sessions that were seen queued behind its current hold. Each session maps to the
-number of seconds for which it has been retrying, or to 0.
-"""
+QueuedSessions: TypeAlias = Mapping[LockId, Collection[LeaseId]]
+"""For each lock, the sessions that were seen queued behind its current hold."""
 
 
 class WaitAnalysis(NamedTuple):
@@ -87,7 +82,8 @@ def analyze_waits(
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
 
     All locks in a deadlock share one verdict, and each also keeps its own: see `CyclePart`.
-    Outside a deadlock, the reports are adjusted as follows:
+    Waits that time out form no deadlock: on a replica, unrelated requests share the session of a
+    holder, and queue for other locks all day. Outside a deadlock, the reports change as follows:
 
     - A holder that is itself waiting for another lock is less likely to have leaked its own.
     - A holder that indirectly blocks other locks is more urgent.
@@ -104,18 +100,15 @@ def analyze_waits(
     blocking = (report for report in held if report.is_blocking and report.lock.kind is Kind.LOCK)
     scanned = (TimedQueue.of(report, queued.get(report.lock.id, ())) for report in blocking)
     queues = [*outside, *scanned]
-    analyzer = _WaitAnalyzer(held, queued, policy, Waits(queues, min_wait_age_s))
-    deadlocks, notes = analyzer.find_deadlocks(analyzer.contended, {})
-    retried, excused = analyzer.find_retried_deadlocks(deadlocks)
-    notes = excused or notes  # the second search also finds the first search's notes
-    if not (retried or excused):
-        notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports))
+    analyzer = _WaitAnalyzer(held, policy, Waits(queues, min_wait_age_s))
+    deadlocks, notes = analyzer.find_deadlocks()
+    notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports))
     # A run that was interrupted, or that has no window, is too short to show whether the waits
     # last. It reports no deadlock, but it still notes each wait that lasted for the whole run.
     # `check` does not need this fallback, because it knows the age of a wait from earlier checks.
     recent = analyzer
     if compared_s < min_wait_age_s and queues and (window_s or not policy.is_alerting):
-        recent = _WaitAnalyzer(held, queued, policy, Waits(queues, compared_s))
+        recent = _WaitAnalyzer(held, policy, Waits(queues, compared_s))
     tree = (recent if window_s else analyzer).tree
     rows = list(tree.list_rows())
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
@@ -140,17 +133,12 @@ def analyze_waits(
         return report
 
     tried = recent.waits.map_tried_locks()
-    adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
+    adjusted = [_add_attempts(adjust(report), tried) for report in reports]
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
     return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers())
 
 
-def _add_attempts(
-    report: LockReport,
-    tried: Mapping[LeaseId, HolderWaits],
-    retried: Mapping[LockId, _Deadlock],
-    policy: Policy,
-) -> LockReport:
+def _add_attempts(report: LockReport, tried: Mapping[LeaseId, HolderWaits]) -> LockReport:
     """
     Adjust a report whose holder has tried to acquire another lock.
 
@@ -160,15 +148,7 @@ def _add_attempts(
     holder = report.lock.holder
     if holder is None or holder.lease_id not in tried or report.verdict.kind in DEADLOCK_VERDICTS:
         return report
-    deadlock = retried.get(report.lock.id)
-    if deadlock is None:
-        return _note_wait(report, tried[holder.lease_id])
-    # A deadlock of retrying clients is only likely, so it lets no script free a lock. But a script
-    # that names the lock can still act on a confirmed leak, unless the holder's own wait blocks.
-    if policy.details_named_locks and policy.named_keys and not report.waits_for:
-        part = deadlock.part and replace(deadlock.part, is_leak_selectable=True)
-        return replace(report, verdicts=(deadlock.verdict, *report.verdicts), cycle=part)
-    return _add_deadlock(report, deadlock)
+    return _note_wait(report, tried[holder.lease_id])
 
 
 def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
@@ -190,22 +170,11 @@ class _Deadlock(NamedTuple):
     """None if a session waits for itself."""
 
 
-_Cycles: TypeAlias = tuple[dict[LockId, _Deadlock], list[CycleNote]]
-
-
 class _WaitAnalyzer:
     """Turns the cycles of the wait-for graph into deadlock verdicts and notes."""
 
-    def __init__(
-        self,
-        held: Sequence[LockReport],
-        queued: QueuedSessions,
-        policy: Policy,
-        waits: Waits,
-    ) -> None:
-        self.held = held
+    def __init__(self, held: Sequence[LockReport], policy: Policy, waits: Waits) -> None:
         self.waits = waits
-        self.queued = queued
         self.policy = policy
         self.reports = {report.lock.id: report for report in held if report.is_blocking}
         locks = filter(can_deadlock, (report.lock for report in self.reports.values()))
@@ -219,28 +188,14 @@ class _WaitAnalyzer:
         stuck = [lock for lock in self.contended if self.waits.has_lasted(lock, lock.keys[0])]
         return BlockingTree(self.locks, map_awaited_locks(stuck, self.waits.has_lasted))
 
-    def find_retried_deadlocks(self, known: Collection[LockId]) -> _Cycles:
-        """Return the additional deadlocks that appear if a session's retries count as one wait."""
-        locks = [lock for lock in self.locks if lock.id not in known]
-        retrying = {}
-        for lock in locks:
-            steady = {key.lease_id for key in lock.keys if self.waits.has_lasted(lock, key)}
-            retrying[lock.id] = [
-                session
-                for session, retrying_s in self.queued.get(lock.id, {}).items()
-                if retrying_s >= self.waits.min_age_s and session not in steady
-            ]
-        return self.find_deadlocks(locks, retrying) if any(retrying.values()) else ({}, [])
-
-    def find_deadlocks(self, among: list[Lock], retrying: dict[LockId, list[LeaseId]]) -> _Cycles:
+    def find_deadlocks(self) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
         """
         Return the deadlock of each deadlocked lock, and notes on cycles that are not deadlocks.
 
         If every hold in a cycle is still within the limit of its own [[lock]] table, the cycle gets
         a note instead of a verdict, because those jobs may still finish.
         """
-        # The graph uses key counts to choose the session that is cheapest to revoke.
-        graph = WaitGraph(among, self.count_keys, self.waits.has_lasted, retrying)
+        graph = WaitGraph(self.contended, self.waits.has_lasted)
         deadlocks, excused = {}, []
         for cycle in self._find_lasting_cycles(graph):
             locks = graph.find_involved_locks(cycle)
@@ -249,22 +204,18 @@ class _WaitAnalyzer:
                 excused.append(CycleNote(_name_locks(cycle), is_excused=True))
                 continue
             blocked = _describe_blocked(self.tree, locks)
-            verdict = self._build_verdict(cycle, blocked, has_retries=bool(retrying))
-            parts = self._describe_parts(locks, retrying) if len(cycle.edges) > 1 else {}
+            verdict = self._build_verdict(cycle, blocked)
+            parts = self._describe_parts(locks) if len(cycle.edges) > 1 else {}
             deadlocks.update({lock: _Deadlock(verdict, parts.get(lock)) for lock in locks})
         return deadlocks, excused[:MAX_CYCLE_NOTES]
 
-    def _describe_parts(
-        self, lock_ids: Collection[LockId], retrying: Mapping[LockId, list[LeaseId]]
-    ) -> dict[LockId, CyclePart]:
+    def _describe_parts(self, lock_ids: Collection[LockId]) -> dict[LockId, CyclePart]:
         """Return each lock's part in a cycle of several sessions."""
         reports = [self.reports[lock] for lock in sorted(lock_ids, key=lambda lock: lock.name)]
         # For each session, the locks that it waits for, with the revision of its waiting key.
         waits: dict[LeaseId, dict[bytes, int]] = defaultdict(dict)
         waiting_keys: dict[LeaseId, set[bytes]] = defaultdict(set)
         for lock in (report.lock for report in reports):
-            for session in retrying.get(lock.id, ()):
-                waits[session][lock.name] = 0
             for key in lock.waiters:
                 waiting_keys[key.lease_id].add(key.key)
                 if self.waits.has_lasted(lock, key):
@@ -277,13 +228,11 @@ class _WaitAnalyzer:
             awaited, revision = next(iter(own_waits.items()))
             attached = set(report.holder_trace.attached_keys if report.holder_trace else ())
             parts[report.lock.id] = CyclePart(
-                has_only_cycle_keys=not retrying
-                and attached - waiting_keys[holder.lease_id] == {holder.key},
+                has_only_cycle_keys=attached - waiting_keys[holder.lease_id] == {holder.key},
                 locks=prefixes,
-                has_retries=bool(retrying),
                 is_within_own_limit=self._is_within_own_limit(report.lock.id),
                 only_awaited=awaited if len(own_waits) == 1 else None,
-                wait_revision=holder.create_revision if retrying else revision,
+                wait_revision=revision,
             )
         return parts
 
@@ -320,19 +269,7 @@ class _WaitAnalyzer:
         limits_s = (self.policy.settings_for(lock.name).declared_limit_s, report.max_hold_s)
         return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 
-    def count_keys(self, lease: LeaseId) -> int:
-        """Return the number of keys on a lease: the larger of etcd's count and the scan's."""
-        trace = self.traces.get(lease)
-        return max(len(trace.attached_keys if trace else ()), self._key_counts[lease])
-
-    @cached_property
-    def _key_counts(self) -> Counter[LeaseId]:
-        keys = {key.key: key.lease_id for report in self.held for key in report.lock.keys}
-        return Counter(keys.values())
-
-    def _build_verdict(
-        self, cycle: Cycle, blocked: Sequence[Evidence], *, has_retries: bool
-    ) -> Verdict:
+    def _build_verdict(self, cycle: Cycle, blocked: Sequence[Evidence]) -> Verdict:
         """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
         first = cycle.edges[0].lock
         edges = tuple(
@@ -341,8 +278,7 @@ class _WaitAnalyzer:
         cycle_evidence = WaitCycle(
             ring=edges,
             sessions=len(cycle.sessions),
-            stood_s=self._measure_cycle_age_s(cycle, has_retries=has_retries),
-            has_retries=has_retries,
+            stood_s=self._measure_cycle_age_s(cycle),
         )
         kind, remedy = VerdictKind.DEADLOCK, Advice.CHECK_EACH_HOLDER
         if len(edges) == 1:
@@ -355,8 +291,7 @@ class _WaitAnalyzer:
         return Verdict(
             kind=kind,
             severity=Severity.CRITICAL,
-            # A client that retries may still give up and release the lock that it holds.
-            confidence=Confidence.LIKELY if has_retries else Confidence.PROVEN,
+            confidence=Confidence.PROVEN,
             lock=first.id,
             key=first.holder.key if first.holder else None,
             # Each session once, in order. `behind` is the session that `waiter` waits for.
@@ -364,32 +299,16 @@ class _WaitAnalyzer:
                 dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))
             ),
             reason=cycle_evidence,
-            evidence=(cycle_evidence, self._describe_breaker(cycle.breaker), *blocked),
+            evidence=(cycle_evidence, *blocked),
             remedy=remedy,
         )
 
-    def _describe_breaker(self, breaker: LeaseId | None) -> Evidence:
-        """Return the evidence of which session to revoke, or that no single one is enough."""
-        if breaker is None:
-            return NoSingleBreak()
-        return CheapestBreak(breaker, self.count_keys(breaker), self._waiter_counts[breaker])
-
-    @cached_property
-    def _waiter_counts(self) -> Counter[LeaseId]:
-        """For each session, the number of waiters for the locks that it holds."""
-        counts: Counter[LeaseId] = Counter()
-        for report in self.reports.values():
-            counts[report.lock.keys[0].lease_id] += len(report.lock.waiters)
-        return counts
-
-    def _measure_cycle_age_s(self, cycle: Cycle, *, has_retries: bool = False) -> float:
+    def _measure_cycle_age_s(self, cycle: Cycle) -> float:
         """Return a lower bound on a cycle's age: the age of its youngest hold or wait."""
         ages_s = []
         for waiter, lock, _ in cycle.edges:
             waited_s = self.waits.queues[lock.id].waited_s
             waits_s = [waited_s[key.key] for key in lock.waiters if key.lease_id == waiter]
-            if has_retries:
-                waits_s.append(self.queued[lock.id][waiter])
             ages_s += [self.reports[lock.id].held_s, max(waits_s)]
         return min(ages_s)
 
@@ -435,15 +354,16 @@ def _adjust_blocked(report: LockReport, wait: HolderWaits) -> LockReport:
 
 
 def _note_wait(report: LockReport, wait: HolderWaits) -> LockReport:
-    """Record the lock that the holder may be stuck behind, and add it to any leak's evidence."""
+    """Record the lock that the holder may be stuck behind, also in its findings' evidence."""
     if report.waits_for and not report.waits_for.is_attempt:
         # A key that is still queued is stronger evidence than a past attempt.
         wait = report.waits_for
 
     def add_wait(verdict: Verdict) -> Verdict:
-        if verdict.kind not in LOCK_LEAKS or first_evidence([verdict], HolderWaits):
+        if verdict.kind not in FLAGGING_VERDICTS or first_evidence([verdict], HolderWaits):
             return verdict
-        remedy = Advice.FREE_OTHER_LOCK_FIRST if wait.is_likely_cause else verdict.remedy
+        is_excuse = verdict.kind in LOCK_LEAKS and wait.is_likely_cause
+        remedy = Advice.FREE_OTHER_LOCK_FIRST if is_excuse else verdict.remedy
         return replace(verdict, remedy=remedy).with_evidence(wait)
 
     verdicts = tuple(map(add_wait, report.verdicts)) if report.has_finding else report.verdicts

@@ -100,20 +100,27 @@ class Waits:
         return Blockers(stuck_holds, long_waiters)
 
     def _list_long_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
-        """Yield each lock with the other sessions that have long waited, even in a busy queue."""
+        """Yield each lock with the sessions that have long waited, even in a busy queue."""
         for queue in self.queues.values():
             # Not `min_age_s`: any wait for a busy lock can last for the whole of a short run.
             keys = (key for key in queue.lock.waiters if queue.waited_s[key.key] >= MIN_WAIT_AGE_S)
             sessions = {key.lease_id for key in keys}.intersection(queue.sessions)
-            yield queue.lock, sessions - {key.lease_id for key in queue.lock.owners}
+            yield queue.lock, _drop_owners(queue.lock, sessions)
 
     def _list_stuck_locks(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
         """
-        Yield each lock whose hold is stuck, with the other sessions that have queued behind it.
+        Yield each lock whose hold is stuck, with the sessions that have queued behind it.
 
         A single attempt is enough. A hold counts as stuck if it is leaked or suspect, or if it has
         lasted at least `min_age_s`.
         """
         for queue in self.queues.values():
             if queue.looks_leaked or queue.held_s >= self.min_age_s:
-                yield queue.lock, set(queue.sessions) - {key.lease_id for key in queue.lock.owners}
+                yield queue.lock, _drop_owners(queue.lock, queue.sessions)
+
+
+def _drop_owners(lock: Lock, sessions: Iterable[LeaseId]) -> set[LeaseId]:
+    """Return the sessions without the lock's own holders, which queued before they acquired it."""
+    # A session that holds /a/b and queues for /a is a real waiter, behind its own key.
+    owners = () if lock.foreign_holder else lock.owners
+    return set(sessions).difference(key.lease_id for key in owners)

@@ -4,15 +4,14 @@ The wait-for graph of sessions: find deadlock cycles, and locks blocked behind o
 The nodes are sessions (leases). A session is not a thread: a whole process often shares one. Two
 healthy replicas can therefore appear to wait for each other for a moment, when different goroutines
 hold and wait. To rule that out, the graph contains only waits that have lasted: the hold ahead was
-unchanged for long enough, and the waiter kept its key or kept retrying.
+unchanged for long enough, and the waiter kept its key.
 
 A cycle consists only of waits for holders. In Go's recipe, a waiter also waits for the waiters
 ahead of it. But a cycle through such a wait requires a session that waits in two queues at once,
 which a single thread cannot do. Counting those cycles would report healthy standbys that queue for
 two leader locks.
 
-Time and memory are proportional to the number of keys. A queue of n keys has n(n-1)/2 waits, but
-one edge from each key to its predecessor represents them all.
+Time and memory are proportional to the number of keys.
 
 Source: waitDeletes in etcd's client/v3/concurrency/key.go.
 """
@@ -20,9 +19,8 @@ Source: waitDeletes in etcd's client/v3/concurrency/key.go.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from itertools import count, pairwise
-from types import MappingProxyType
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import count
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -48,12 +46,6 @@ class Cycle(Struct, frozen=True, kw_only=True):
     """One short cycle, in order: each edge's waiter waits for the next edge's waiter."""
     sessions: frozenset[LeaseId]
     """All deadlocked sessions. If several cycles overlap, there are more than `edges` shows."""
-    breaker: LeaseId | None
-    """
-    The session to revoke: it breaks every cycle, and does the least damage.
-
-    None if revoking a single session is not enough.
-    """
 
 
 def _trace_cycle(start: LeaseId, reached_by: Mapping[LeaseId, WaitEdge]) -> list[WaitEdge]:
@@ -81,9 +73,6 @@ MAX_SEARCH_STARTS = 16
 FIFO_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.VITESS})
 """The recipes in which each waiter waits for every key ahead of it."""
 
-KeyCounter = Callable[[LeaseId], int]
-"""A function that returns the number of keys attached to a lease, among those that were read."""
-
 HasLasted = Callable[[Lock, LockKey], bool]
 """A function that returns whether a key has held a lock, or waited for it, for long enough."""
 
@@ -100,18 +89,6 @@ def can_deadlock(lock: Lock) -> bool:
     """
     is_held = lock.holder is not None and lock.kind is Kind.LOCK
     return is_held and lock.queue_is_whole and lock.recipe in FIFO_RECIPES
-
-
-def list_waits_in_cycles(waits: Iterable[WaitEdge]) -> list[list[WaitEdge]]:
-    """Return the waits within each group of sessions that wait for each other."""
-    edges = [wait for wait in waits if can_deadlock(wait.lock) and wait.waiter != wait.waits_for]
-    groups = find_strong_components(_link_to_holders((w.waits_for, w.waiter) for w in edges))
-    group_of = {session: index for index, group in enumerate(groups) for session in group}
-    cycles: list[list[WaitEdge]] = [[] for _ in groups]
-    for wait in edges:
-        if wait.waiter in group_of and group_of[wait.waiter] == group_of.get(wait.waits_for):
-            cycles[group_of[wait.waiter]].append(wait)
-    return cycles
 
 
 class Link(NamedTuple):
@@ -167,24 +144,18 @@ class WaitGraph:
     def __init__(
         self,
         locks: Iterable[Lock],
-        keys_on: KeyCounter | None = None,
         has_lasted: HasLasted = lambda _lock, _key: True,
-        retrying: Mapping[LockId, Collection[LeaseId]] = MappingProxyType({}),
     ) -> None:
         """
         Build the graph of the locks that have waiters.
 
         Args:
-            keys_on: Counts the keys that revoking a lease would delete. By default, only the
-                lease's keys in these queues are counted.
             has_lasted: Selects the holders and waiters that have lasted long enough to count. The
                 others are dropped before the search, because a short-lived cycle of busy locks
                 could otherwise hide a real deadlock between the same sessions.
-            retrying: For each lock, additional sessions that wait for it by retrying. They are
-                placed at the end of the queue, as each new attempt is.
         """
         held = (lock for lock in locks if can_deadlock(lock) and has_lasted(lock, lock.keys[0]))
-        contended = (lock for lock in held if lock.waiters or lock.id in retrying)
+        contended = (lock for lock in held if lock.waiters)
         self._locks = sorted(contended, key=lambda lock: lock.name)
         # Give each key without a lease its own node. Real lease IDs have 64 bits, so these fake IDs
         # cannot collide with them.
@@ -196,7 +167,6 @@ class WaitGraph:
                 for key in lock.keys
                 if has_lasted(lock, key)
             ]
-            + sorted(retrying.get(lock.id, ()))
             for lock in self._locks
         ]
         # For each session, (index of the lock, position in its queue) for all of its keys.
@@ -204,25 +174,14 @@ class WaitGraph:
         for index, queue in enumerate(self._queues):
             for position, lease in enumerate(queue):
                 self._positions.setdefault(lease, []).append((index, position))
-        positions = self._positions  # a closure over `self` would delay freeing a large graph
-        self._keys_on = keys_on or (lambda lease: len(positions.get(lease, ())))
 
     def find_cycles(self) -> list[Cycle]:
         """Return the deadlocks, sorted by lock name. Cycles that share sessions count as one."""
         # Every cycle needs a session that has more than one queue position.
         if not any(map(self._is_in_several_queues, self._positions)):
             return []
-        # Revoking a session promotes the waiters behind it, which can create a new cycle. So the
-        # session to revoke (the breaker) is chosen in a second graph, in which a waiter waits for
-        # every key ahead of it, not just the holder. Each cycle of the first graph lies entirely
-        # within one component of the second.
-        components = map(frozenset, find_strong_components(_link_to_predecessors(self._queues)))
-        component_of = {session: component for component in components for session in component}
-        cycles = []
-        for sessions in map(frozenset, find_strong_components(_link_to_holders(self._queues))):
-            edges = self._find_short_cycle(sessions)
-            breaker = self._find_breaker(edges, component_of[edges[0].waiter])
-            cycles.append(Cycle(edges=edges, sessions=sessions, breaker=breaker))
+        components = map(frozenset, find_strong_components(_link_to_holders(self._queues)))
+        cycles = (Cycle(edges=self._find_short_cycle(it), sessions=it) for it in components)
         return sorted(cycles, key=lambda cycle: _list_waits(cycle.edges))
 
     def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
@@ -274,58 +233,6 @@ class WaitGraph:
                     return _trace_cycle(start, reached_by)
                 pending.append(holder)
         return None
-
-    def _find_breaker(
-        self, edges: Sequence[WaitEdge], component: frozenset[LeaseId]
-    ) -> LeaseId | None:
-        """
-        Return the session whose revocation breaks every cycle in a component; None if none does.
-
-        Sessions are tried in order of least damage. The breaker must be on every cycle, so only the
-        sessions in `edges` are candidates. After a failed try, the candidates are narrowed to the
-        sessions on the cycles that remain.
-        """
-        queues = self._restrict_queues(component)  # without the sessions outside the component
-        candidates = {edge.waits_for for edge in edges}
-        for lease in sorted(candidates, key=self._rank_damage):
-            if lease not in candidates:  # ruled out by an earlier try
-                continue
-            # Simulate the revocation: remove the session from every queue, and look for cycles
-            # again.
-            remaining_queues = [[other for other in queue if other != lease] for queue in queues]
-            remaining_cycles = find_strong_components(_link_to_predecessors(remaining_queues))
-            if not remaining_cycles:
-                return lease
-            candidates.intersection_update(*remaining_cycles)
-        return None
-
-    def _restrict_queues(self, sessions: frozenset[LeaseId]) -> list[list[LeaseId]]:
-        """Return the queues that these sessions are in, with all other sessions removed."""
-        # For each lock's index, the (queue position, session) pairs of these sessions.
-        positions: dict[int, list[tuple[int, LeaseId]]] = {}
-        for session in sessions:
-            for index, position in self._positions[session]:
-                positions.setdefault(index, []).append((position, session))
-        return [[session for _, session in sorted(queue)] for queue in positions.values()]
-
-    def _rank_damage(self, lease: LeaseId) -> tuple[int, int, LeaseId]:
-        """
-        Return a sort key for the damage of revoking a lease: keys deleted, then waiters affected.
-
-        Waiters count as damage because they would acquire their locks while the old holder still
-        believes that it holds them.
-        """
-        waiters = sum(len(self._queues[index]) - 1 for index in self._find_held_locks(lease))
-        return self._keys_on(lease), waiters, lease
-
-
-def _link_to_predecessors(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:
-    """Return an edge from each waiter to the key directly ahead. These imply all other waits."""
-    edges: dict[LeaseId, list[LeaseId]] = {}
-    for queue in queues:
-        for ahead, waiter in pairwise(queue):
-            edges.setdefault(waiter, []).append(ahead)
-    return edges
 
 
 def _link_to_holders(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:

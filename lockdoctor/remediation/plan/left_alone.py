@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from lockdoctor.core.evidence.queue import CheapestBreak
-from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.write_policy.reasons import RefusalReason
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.core.write_policy.rules import Outcome, decide, has_finding
@@ -38,17 +36,12 @@ def request_by_status(contender: Contender) -> Request:
 
 def _may_be_suggested(contender: Contender) -> bool:
     """Return whether `revoke NAME` is safe to suggest for this key, and would not be refused."""
-    queued, verdict, facts = contender.queued, contender.verdict, contender.facts
+    queued, facts = contender.queued, contender.facts
     if not has_finding(facts) or facts.may_be_waiter:
         return False
     if queued.report.is_presumed_leader or (facts.waits_for and facts.waits_for.is_likely_cause):
         return False
     if facts.is_in_grace_period:
         return False
-    # Revoking the cheapest session ends a self-deadlock.
-    if verdict and verdict.kind is VerdictKind.SELF_DEADLOCK:
-        cheapest = first_evidence([verdict], CheapestBreak)
-        if cheapest is None or cheapest.lease != facts.lease_id:
-            return False
     by_name = Request(caller=Caller.PROMPT, names=(facts.lock,))
     return decide(facts, by_name).outcome <= Outcome.ASK

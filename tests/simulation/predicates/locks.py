@@ -414,8 +414,6 @@ def wait_cycle(claim: Claim) -> bool | None:
         members = claim.truth.queue_at(edge.waits_for, claim.at)
         places = {life.lease_at(claim.at): number for number, life in enumerate(members)}
         own = [life for life in members if life.lease_at(claim.at) == edge.waiter]
-        if claim.said.has_retries:
-            own = _list_attempts(claim, edge.waits_for, edge.waiter)[:1]
         before = [life for life in members if life.lease_at(claim.at) == edge.behind]
         if not own or not before or before[0].order >= own[-1].order:
             return False
@@ -434,12 +432,6 @@ def _same_candidate(claim: Claim) -> bool | None:
         return False
     waiting = {life.value for life in claim.queue[1:]}
     return bool(claim.queue) and claim.queue[0].value in waiting
-
-
-@holds(queue.CheapestBreak)
-def _cheapest_break(claim: Claim) -> bool | None:
-    counts = {len(claim.truth.keys_on(claim.said.lease, at)) for at in claim.moments}
-    return max(counts) >= claim.said.keys
 
 
 @holds(queue.HolderWaits)

@@ -46,7 +46,6 @@ from lockdoctor.core.evidence.keys import (
 )
 from lockdoctor.core.evidence.queue import (
     Blocks,
-    CheapestBreak,
     CycleEdge,
     EndingDetail,
     GaveUp,
@@ -58,7 +57,6 @@ from lockdoctor.core.evidence.queue import (
     LossSeenBefore,
     LostRepeatedly,
     NoHandOver,
-    NoSingleBreak,
     OnlyWaits,
     PossibleAbandonedKey,
     SameCandidate,
@@ -212,8 +210,6 @@ EVIDENCE: tuple[Evidence, ...] = (
     WaitCycle(RING, 2, 45.2),
     WaitCycle(RING[:1], 1, 45.2),
     SameCandidate(),
-    CheapestBreak(LeaseId(0xA1), 1, 2),
-    NoSingleBreak(),
     Blocks(2, 0),
     Blocks(5, 1),
     HolderWaits(b"/my-lock/\x1b"),

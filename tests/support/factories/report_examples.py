@@ -18,7 +18,6 @@ from lockdoctor.core.evidence.keys import (
 )
 from lockdoctor.core.evidence.queue import (
     Blocks,
-    CheapestBreak,
     CycleEdge,
     GaveUp,
     HandedOver,
@@ -225,7 +224,7 @@ def leaked_sessions(count: int = 5) -> Verdict:
 
 
 def a_deadlock(
-    first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b", *, breaker_keys: int = 2
+    first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b", *, is_shared: bool = False
 ) -> Report:
     """Build a report with two deadlocked locks and a third stuck behind them."""
     ring = (
@@ -241,11 +240,7 @@ def a_deadlock(
         lock=locks[0],
         severity=Severity.CRITICAL,
         leases=(LeaseId(0xB1), LeaseId(0xB2)),
-        evidence=(
-            WaitCycle(ring, 2, 45.2),
-            CheapestBreak(LeaseId(0xB1), breaker_keys, 1),
-            Blocks(3, 1),
-        ),
+        evidence=(WaitCycle(ring, 2, 45.2), Blocks(3, 1)),
         remedy=Advice.CHECK_EACH_HOLDER,
     )
     stuck = a_verdict(
@@ -265,10 +260,10 @@ def a_deadlock(
             evidence=(Renewed(2, 42.0, 20.8), Waiters(1, 45.2)),
             remedy=Advice.STATE_LIMIT,
         )
-        if more := breaker_keys - 2:
-            own = own.with_evidence(OtherKeys(more, (b"/services/web-1",)))
+        if is_shared:
+            own = own.with_evidence(OtherKeys(1, (b"/services/web-1",)))
         names = dict.fromkeys(sorted((first, second)), b"/my-lock/")
-        cycle = CyclePart(locks=names, has_only_cycle_keys=not more)
+        cycle = CyclePart(locks=names, has_only_cycle_keys=not is_shared)
         return replace(a_lock_report(lock, deadlock, replace(own, has_blocked=True)), cycle=cycle)
 
     return a_report(

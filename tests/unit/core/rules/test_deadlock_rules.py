@@ -9,13 +9,10 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
-from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.queue import (
     Blocks,
-    CheapestBreak,
     CycleEdge,
     HolderWaits,
-    NoSingleBreak,
     WaitCycle,
 )
 from lockdoctor.core.inference.holds import HoldAge
@@ -31,6 +28,7 @@ from lockdoctor.core.model.verdict import (
     Severity,
     Verdict,
     VerdictKind,
+    first_evidence,
 )
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
@@ -148,7 +146,6 @@ def test_deadlock_is_reported_once_for_both_locks() -> None:
             sessions=2,
             stood_s=45.0,
         ),
-        CheapestBreak(LeaseId(2), keys=2, waiters=1),
         Blocks(waiters=3, locks=0),
     )
     assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.DEADLOCK] * 2
@@ -274,28 +271,29 @@ def test_leaked_lock_is_critical_only_with_waiters() -> None:
     assert _lock(report, b"/l/b").verdict.severity is Severity.CRITICAL
 
 
-def test_cheapest_break_avoids_a_session_with_keys_elsewhere() -> None:
-    attached = {2: (b"/l/a/2", b"/l/b/2", b"/x"), 1: (b"/l/a/1", b"/l/b/1")}
-    report = a_run(a_queue(b"/l/a", 1, 2, 3, 4, 5), a_queue(b"/l/b", 2, 1), attached=attached)
+@pytest.mark.parametrize(
+    ("keys", "is_worker"),
+    [
+        ((b"/l/a/2", b"/l/b/2"), True),
+        ((b"/l/a/2", b"/l/b/2", b"/x"), False),
+        ((b"/l/a/2", b"/l/b/2", b"/l/b/data"), False),
+        (None, False),
+    ],
+    ids=["hold and wait", "registration", "data under the lock", "hidden"],
+)
+def test_session_may_be_ended_only_if_all_its_keys_are_in_the_cycle(keys, is_worker) -> None:
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached={2: keys})
 
-    assert report.findings[0].evidence[1] == CheapestBreak(LeaseId(1), keys=2, waiters=4)
+    assert _lock(report, b"/l/b").cycle.has_only_cycle_keys is is_worker
 
 
-def test_only_keys_outside_the_cycle_make_a_lease_shared() -> None:
-    attached = {1: (b"/l/a/1", b"/l/b/1"), 2: (b"/l/a/2", b"/l/b/2", b"/x")}
-    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached=attached)
+def test_session_with_two_holds_in_the_cycle_may_not_be_ended() -> None:
+    attached = {1: (b"/l/a/1", b"/l/b/1", b"/l/c/1"), 2: (b"/l/a/2", b"/l/b/2", b"/l/c/2")}
+    queues = a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), a_queue(b"/l/c", 1, 2)
 
-    shared = {lock.lock.name: is_session_shared(lock) for lock in report.all_locks}
+    report = a_run(*queues, attached=attached)
 
-    assert shared == {b"/l/a": False, b"/l/b": True}
-
-
-def test_deadlock_that_no_single_revoke_breaks_names_no_session() -> None:
-    names = [(1, 2), (2, 1), (2, 3), (3, 2), (1, 3), (3, 1)]
-    report = a_run(*(a_queue(b"/l/%d%d" % pair, *pair) for pair in names))
-
-    assert report.findings[0].evidence[1] == NoSingleBreak()
-    assert report.findings[0].remedy is Advice.CHECK_EACH_HOLDER
+    assert [it.lock.name for it in report.all_locks if it.cycle.has_only_cycle_keys] == [b"/l/b"]
 
 
 def test_deadlock_is_found_across_prefixes() -> None:
@@ -402,12 +400,12 @@ def a_hold(
 
 def judge(
     *reports: LockReport,
-    retrying_s: Sequence[dict[int, float]] = (),
+    tried: Sequence[set[int]] = (),
     is_alerting: bool = False,
     window_s: float = 45.0,
 ) -> list[Verdict]:
-    """Return each lock's verdict. `retrying_s` has the sessions seen behind the first locks."""
-    queued = dict(zip((report.lock.id for report in reports), retrying_s, strict=False))
+    """Return each lock's verdict. `tried` has the sessions seen behind the first locks."""
+    queued = dict(zip((report.lock.id for report in reports), tried, strict=False))
     policy = Policy(is_alerting=is_alerting)
     waits = analyze_waits(reports, queued, policy, window_s=window_s, compared_s=window_s)
     return [report.verdict for report in waits.reports]
@@ -421,20 +419,29 @@ def test_short_window_replaces_the_30s_down_to_the_minimum(window_s, min_s, expe
 
 
 @pytest.mark.parametrize(("stood_s", "kind"), [(29.9, SUSPECT), (30.0, VerdictKind.DEADLOCK)])
-def test_cycle_is_a_deadlock_once_each_hold_wait_and_retry_has_stood(stood_s, kind):
+def test_cycle_is_a_deadlock_once_each_hold_and_wait_has_stood(stood_s, kind):
     other = a_hold(b"/l/b", 2, 1)
     held, _ = judge(a_hold(b"/l/a", 1, 2, held_s=stood_s), other)
     waited, _ = judge(a_hold(b"/l/a", 1, 2, waited_s=stood_s), other)
-    retried, _ = judge(a_hold(b"/l/a", 1), other, retrying_s=[{2: stood_s}, {1: 0.0}])
 
-    assert {held.kind, waited.kind, retried.kind} == {kind}
-    assert retried.confidence is Confidence.LIKELY
+    assert {held.kind, waited.kind} == {kind}
+
+
+@pytest.mark.parametrize("is_alerting", [False, True])
+@pytest.mark.parametrize("steady", [(), (1,)], ids=["both time out", "one waits"])
+def test_waits_that_time_out_are_a_fact_beside_each_lock_and_no_deadlock(steady, is_alerting):
+    locks = a_hold(b"/l/a", 1), a_hold(b"/l/b", 2, *steady)
+
+    verdicts = judge(*locks, tried=[{2}, {1}], is_alerting=is_alerting)
+
+    assert [verdict.kind for verdict in verdicts] == [SUSPECT] * 2
+    assert [first_evidence([it], HolderWaits).lock for it in verdicts] == [b"/l/b", b"/l/a"]
 
 
 def test_retries_of_a_third_session_leave_a_deadlock_proven():
     locks = a_hold(b"/l/a", 1, 2), a_hold(b"/l/b", 2, 1)
 
-    assert judge(*locks, retrying_s=[{2: 0.0, 3: 45.0}, {1: 0.0}]) == judge(*locks)
+    assert judge(*locks, tried=[{2, 3}, {1}]) == judge(*locks)
 
 
 @pytest.mark.parametrize("is_alerting", [False, True])

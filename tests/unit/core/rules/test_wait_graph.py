@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import time
 import tracemalloc
 from collections.abc import Sequence
@@ -12,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.rules.wait_graph import Cycle, WaitGraph, list_links, map_awaited_locks
@@ -71,22 +70,16 @@ def test_standbys_that_queue_in_opposite_orders_form_no_cycle() -> None:
     assert cycles({"a": [9, 1, 2], "b": [9, 2, 1]}) == []
 
 
-def test_breaker_is_not_one_whose_successor_closes_another_cycle() -> None:
-    (cycle,) = WaitGraph(mutexes({"a": [1, 3, 2], "b": [2, 1, 3]}), int).find_cycles()
-
-    assert (cycle.sessions, cycle.breaker) == ({1, 2}, 2)
-
-
 @pytest.mark.parametrize("young", [1, 3])
-def test_young_hold_or_wait_neither_hides_a_cycle_nor_changes_its_breaker(young: int) -> None:
+def test_young_hold_or_wait_hides_no_cycle(young: int) -> None:
     def has_lasted(lock: Lock, key: LockKey) -> bool:
         return not (lock.name.startswith(b"busy") and key.lease_id == young)
 
     locks = mutexes({"x": [1, 2], "y": [2, 1], "busy-a": [1, 3], "busy-b": [3, 1]})
-    graph = WaitGraph(locks, lambda lease: -lease, has_lasted)
+    graph = WaitGraph(locks, has_lasted)
     (cycle,) = graph.find_cycles()
 
-    assert (cycle.sessions, cycle.breaker) == ({1, 2}, 2)
+    assert cycle.sessions == {1, 2}
     assert {lock.name for lock in graph.find_involved_locks(cycle)} == {b"x", b"y"}
 
 
@@ -136,30 +129,10 @@ def test_disjoint_cycles_are_reported_separately_in_lock_order() -> None:
     assert [sorted(cycle.sessions) for cycle in disjoint] == [[1, 2], [3, 4]]
 
 
-def test_session_shared_by_two_cycles_is_their_breaker() -> None:
+def test_cycles_that_share_a_session_are_one() -> None:
     (cycle,) = cycles({"a": [1, 2], "b": [2, 1], "c": [3, 1], "d": [1, 3]})
 
     assert cycle.sessions == {1, 2, 3}
-    assert cycle.breaker == 1
-
-
-def test_no_breaker_if_no_single_session_ends_all_cycles() -> None:
-    pairs = itertools.permutations([1, 2, 3], 2)
-    (cycle,) = cycles({f"{one}{other}": [one, other] for one, other in pairs})
-
-    assert cycle.breaker is None
-
-
-def test_breaker_has_fewest_keys_then_fewest_waiters_then_lowest_lease() -> None:
-    more_keys = {"a": [1, 2], "b": [2, 1], "c": [1, 9]}
-    more_waiters = {"a": [1, 2, 8, 9], "b": [2, 1]}
-
-    assert cycles(more_keys)[0].breaker == 2
-    assert cycles(more_waiters)[0].breaker == 2
-    assert cycles({"a": [1, 2], "b": [2, 1]})[0].breaker == 1
-    keys = {LeaseId(1): 50, LeaseId(2): 3}
-    (cycle,) = WaitGraph(mutexes({"a": [1, 2], "b": [2, 1]}), keys.__getitem__).find_cycles()
-    assert cycle.breaker == 2
 
 
 @st.composite
@@ -170,17 +143,16 @@ def some_queues(draw: st.DrawFn) -> Queues:
 
 @given(some_queues())
 @examples(400)
-def test_cycles_and_breakers_match_brute_force(queues: Queues) -> None:
+def test_cycles_match_brute_force(queues: Queues) -> None:
     to_holders = {
         (leases[n], leases[0]) for leases in queues.values() for n in range(1, len(leases))
     }
-    closed, components = mutually_reachable(to_holders), _list_tangles(queues)
+    closed = mutually_reachable(to_holders)
     actual = cycles(queues)
 
     assert sorted(map(sorted, (c.sessions for c in actual))) == sorted(map(sorted, closed))
     for cycle in actual:
         _check_edges(cycle, queues)
-        _check_breaker(cycle, queues, next(t for t in components if cycle.sessions <= t))
 
 
 @given(some_queues())
@@ -263,7 +235,6 @@ def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
     tree = tree_rows(locks)
 
     assert cycle.sessions == {1, 2}
-    assert cycle.breaker == 2
     assert [row.total_waiters for row in tree] == [100_002, None]
     assert time.process_time() - started < 20  # 1-2s on an idle machine
 
@@ -278,42 +249,12 @@ def test_long_queue_needs_under_2_kb_per_waiter() -> None:
     assert peak / 10_000 < 2_000
 
 
-def _without(queues: Queues, lease: int | None) -> Queues:
-    return {
-        name: [queued for queued in leases if queued != lease] for name, leases in queues.items()
-    }
-
-
 def _check_edges(cycle: Cycle, queues: Queues) -> None:
     for wait, after in zip(cycle.edges, (*cycle.edges[1:], cycle.edges[0]), strict=True):
         queue = queues[wait.lock.name.decode()]
         assert queue.index(wait.waits_for) == 0 < queue.index(wait.waiter)
         assert wait.waits_for == after.waiter
         assert {wait.waits_for, wait.waiter} <= cycle.sessions
-
-
-def _check_breaker(cycle: Cycle, queues: Queues, component: set[int]) -> None:
-    """Check the breaker by brute force: remove each session and see whether a cycle remains."""
-    works = [
-        lease for lease in sorted(component) if not _caught(_without(queues, lease), component)
-    ]
-    keys = {lease: sum(lease in queue for queue in queues.values()) for lease in works}
-    behind = {
-        lease: sum(len(queue) - 1 for queue in queues.values() if queue[0] == lease)
-        for lease in works
-    }
-    best = min(works, key=lambda lease: (keys[lease], behind[lease], lease), default=None)
-    assert cycle.breaker == best
-
-
-def _caught(queues: Queues, component: set[int]) -> bool:
-    return any(tangle & component for tangle in _list_tangles(queues))
-
-
-def _list_tangles(queues: Queues) -> list[set[int]]:
-    """Return the sessions that are, or would end up, in a cycle as the queues move."""
-    pairs = (pair for leases in queues.values() for pair in itertools.combinations(leases, 2))
-    return mutually_reachable({(later, earlier) for earlier, later in pairs})
 
 
 def _all_behind_strictly(name: str, behind: dict[str, set[str]]) -> set[str]:

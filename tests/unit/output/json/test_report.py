@@ -301,7 +301,7 @@ def test_deadlock_is_reported_once_with_its_cycle_and_blocking_tree() -> None:
         "deadlock",
         "suspected-leak",
     ]
-    cycle, harm, blocks = deadlock["evidence"]
+    cycle, blocks = deadlock["evidence"]
     assert cycle["ring"][0] == {
         "waiter": "00000000000000b2",
         "waits_for": "/my-lock/a",
@@ -309,7 +309,7 @@ def test_deadlock_is_reported_once_with_its_cycle_and_blocking_tree() -> None:
         "behind": "00000000000000b1",
         "is_holder": True,
     }
-    assert (harm["lease"], harm["keys"], blocks["waiters"]) == ("00000000000000b1", 2, 3)
+    assert blocks["waiters"] == 3
     assert [(node["level"], node["lock"]) for node in document["blocking"]] == [
         (0, "/my-lock/a"),
         (1, "/my-lock/b"),

@@ -243,7 +243,7 @@ def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name
     policy = Policy(tables=(job,), overrides=Limits(max_hold_s=300.0))
     flags = UserFlags(limits=("--max-hold", "5m"), policy=policy)
 
-    steps = next_steps(replace(a_deadlock(breaker_keys=3), user_flags=flags))
+    steps = next_steps(replace(a_deadlock(is_shared=True), user_flags=flags))
 
     (command,) = (step.command for step in steps if "revoke /my-lock/a " in step.command)
     assert "--max-hold" not in command

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CreatorState, LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import MovesByExpiry
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.evidence.renewals import Unobservable
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.leases import LeaseId
@@ -38,7 +38,6 @@ OWN_HOLDS = ShortHolds(9, 0.3, is_own=True)
 FAR_LONGER = {"short_holds": OWN_HOLDS, "is_much_longer": True}
 CAN_LEAK = LeakingCode("a.go", 9, "run", "lock-not-released", 1, None, None)
 RETURNED = replace(CAN_LEAK, creator=CreatorState.RETURNED)
-BREAK = CheapestBreak(LeaseId(7), 2, 1)
 EACH = "--prefix /l/"
 PILE_UP = replace(leaked_sessions(), kind=VerdictKind.LOCK_PILE_UP, key=b"/l/")
 """A finding on keys that belongs to no single lock."""
@@ -76,7 +75,7 @@ def never_renewed(hold):
         (a_hold("a", max_hold_s=600.0), Situation.BEFORE_LIMIT),
         (a_hold("a", VerdictKind.STALLED_HOLDER), Situation.SLOW_HOLDER),
         (a_deadlock().lock_groups[0], Situation.CYCLE),
-        (a_hold("a", VerdictKind.SELF_DEADLOCK, BREAK), Situation.OTHER),
+        (a_hold("a", VerdictKind.SELF_DEADLOCK), Situation.OTHER),
     ],
 )
 def test_evidence_determines_the_kind_of_advice(hold, situation):
@@ -172,7 +171,7 @@ def test_each_lock_of_two_deadlocks_is_offered():
 
 
 def test_cycle_without_a_session_to_end_gets_a_restart_beside_the_other_cycles_commands():
-    private, shared = a_deadlock(), a_deadlock(b"/l/x", b"/l/y", breaker_keys=3)
+    private, shared = a_deadlock(), a_deadlock(b"/l/x", b"/l/y", is_shared=True)
 
     steps = next_steps(a_report(*private.lock_groups[:2], *shared.lock_groups[:2]))
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
-from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.queued_key import QueuedKey
@@ -14,14 +13,10 @@ from lockdoctor.core.write_policy.reasons import NotFlagged
 from lockdoctor.remediation.plan.candidates import describe_contender
 from lockdoctor.remediation.plan.left_alone import describe_left_alone
 from lockdoctor.remediation.plan.model import Selection
-from tests.support.factories.reports import HOLDER, a_lock
+from tests.support.factories.reports import a_lock
 from tests.support.remediation.lock_reports import report_on
 
 SUSPECT = report_on(a_lock(), VerdictKind.SUSPECTED_LEAK)
-
-
-def in_deadlock(cheapest: int):
-    return report_on(a_lock(), VerdictKind.DEADLOCK, CheapestBreak(LeaseId(cheapest), 2, 1))
 
 
 CASES = {
@@ -47,8 +42,7 @@ CASES = {
     ),
     "in its grace period": (SUSPECT, {"is_in_grace_period": True}, False),
     "would be refused": (SUSPECT, {"may_be_data": True}, False),
-    "cheapest in a deadlock": (in_deadlock(HOLDER), {}, True),
-    "other in a deadlock": (in_deadlock(7), {}, True),
+    "in a deadlock": (report_on(a_lock(), VerdictKind.DEADLOCK), {}, True),
 }
 
 

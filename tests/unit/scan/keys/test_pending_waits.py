@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Severity, VerdictKind, first_evidence
 from lockdoctor.core.report.notes import CycleNote
@@ -91,7 +91,6 @@ def test_deadlock_is_critical_in_one_scan_and_a_later_one_does_not_wait_again(re
     )
     assert report.severity is Severity.CRITICAL
     assert {edge.waits_for for edge in report.findings[0].reason.ring} == {b"/l/x", b"/l/y"}
-    assert first_evidence(report.findings, CheapestBreak).lease in replicas.sessions[:2]
     assert 30 <= report.watched_s < 35
     assert again.watched_s < 10
 

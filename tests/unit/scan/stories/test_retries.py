@@ -1,4 +1,4 @@
-"""A session that retries a lock waits for it: it keeps its own locks, and it can deadlock."""
+"""A session that retries a lock waits: scripts spare its locks, but it is in no deadlock."""
 
 from __future__ import annotations
 
@@ -29,10 +29,6 @@ def cross(incident, **timing):
     retry(incident, "/l/b", first, **timing)
     retry(incident, "/l/a", second, **timing)
     return {f"/l/a/{first:x}", f"/l/b/{second:x}"}
-
-
-def verdicts(incident, line):
-    return [finding["verdict"] for finding in incident.json(line)["findings"]]
 
 
 @pytest.mark.parametrize("has_waiter", [False, True])
@@ -136,59 +132,62 @@ def test_attempt_behind_an_earlier_hold_protects_nothing(incident):
     assert (len(plan["targets"]), plan["refused"]) == (2, [])
 
 
-@pytest.mark.parametrize("flags", ["", "--max-hold 10s", "--max-hold 1h", "--no-history"])
-@pytest.mark.parametrize("pause_s", [0.01, 2])
-def test_crossed_retries_are_a_deadlock_that_the_step_breaks_at_one_place(incident, pause_s, flags):
-    holders = cross(incident, pause_s=pause_s)
-
-    screen = incident.run(f"scan /l/ {flags}")
-    _, step = revoke_steps(screen)
-    incident.run(step, step.split()[2] + "\n")
-
-    assert "/l/a and /l/b may be deadlocked" in screen
-    assert len(holders & keys_of(incident)) == 1
+def list_waits(report):
+    """Return the lock for which each finding's holder has queued, by the finding's lock."""
+    return {
+        finding["lock"]: fact["lock"]
+        for finding in report["findings"]
+        for fact in finding["evidence"]
+        if fact["kind"] == "holder-waits"
+    }
 
 
-def test_script_revokes_no_lease_of_crossed_retries(incident):
-    cross(incident, timeout_s=20)
-    incident.run("scan /l/")
-
-    plan = incident.json("revoke /l/a --max-hold 10s --yes --dry-run")["plan"]
-
-    assert [reason["kind"] for reason in plan["refused"][0]["reasons"]] == ["other-keys"]
+CROSSED = {"/l/a": "/l/b", "/l/b": "/l/a"}
 
 
-def test_prompt_for_crossed_retries_deletes_only_the_key_that_does_not_change(incident):
-    holders = cross(incident)
-    leases = incident.cluster.lease_ids
+@pytest.mark.parametrize("flags", ["", "--max-hold 10s", "--window 35s", "--no-history"])
+@pytest.mark.parametrize(
+    ("timeout_s", "pause_s"), [(5, 0.01), (5, 2), (20, 0.01), (TRY_LOCK_S, 2), (5, 90)]
+)
+def test_crossed_retries_are_a_fact_beside_each_lock(incident, timeout_s, pause_s, flags):
+    cross(incident, timeout_s=timeout_s, pause_s=pause_s)
+    incident.cluster.clock.advance(6)
 
-    step, _ = revoke_steps(incident.run("revoke --prefix /l/"))
-    incident.run(step, "/l/a\n")
+    report = incident.json(f"scan /l/ {flags}")
 
-    assert (len(holders & keys_of(incident)), incident.cluster.lease_ids) == (1, leases)
-
-
-def test_crossed_retries_within_their_own_limits_are_only_a_note(incident):
-    Path("lockdoctor.toml").write_text('[[lock]]\npattern = "/l/*"\nmax_hold = "1h"\n')
-    cross(incident)
-    incident.run("check /l/")
-    incident.cluster.clock.advance(60)
-
-    screen = incident.run("check /l/")
-
-    assert (incident.status, "wait for each other" in screen) == (0, True)
-    assert "--window 30s" not in screen
+    assert "deadlock" not in [finding["verdict"] for finding in report["findings"]]
+    assert list_waits(report) == CROSSED
 
 
-def test_cycle_of_one_wait_and_one_retry_is_broken_by_its_step(incident):
-    first, second = incident.lock("/l/a"), incident.lock("/l/b")
-    incident.lock("/l/b", first)
-    retry(incident, "/l/a", second)
+@pytest.mark.parametrize("is_compacted", [False, True])
+@pytest.mark.parametrize("pause_s", [0.01, 2, 85])
+def test_checks_of_crossed_retries_agree_and_warn_after_ten_minutes(
+    incident, pause_s, is_compacted
+):
+    cross(incident, pause_s=pause_s)
+    found = []
+    for _ in range(14):
+        report = incident.json("check /l/")
+        found.append([finding["verdict"] for finding in report["findings"]])
+        incident.cluster.clock.advance(60)
+        if is_compacted:
+            incident.cluster.compact()
 
-    step, _ = revoke_steps(incident.run("scan /l/"))
-    incident.run(step, "/l/a\n")
+    assert found[:10] == [[]] * 10
+    assert found[11:] == [["blocked-queue"] * 2] * 3
+    assert list_waits(report) == CROSSED
 
-    assert keys_of(incident) & {f"/l/a/{first:x}", f"/l/b/{second:x}"} == {f"/l/b/{second:x}"}
+
+def test_session_that_retries_behind_its_own_key_is_blocking_and_spared_by_scripts(incident):
+    session = incident.lock("/l/a/b")
+    retry(incident, "/l/a", session)
+
+    report = incident.json("scan /l/ --window 35s")
+    incident.run("revoke --prefix /l/ --max-hold 10s --yes --how release")
+
+    assert {finding["verdict"] for finding in report["findings"]} == {"suspected-leak"}
+    assert set(list_waits(report).values()) == {"/l/a"}
+    assert f"/l/a/b/{session:x}" in keys_of(incident)
 
 
 @pytest.mark.parametrize(
@@ -207,108 +206,3 @@ def test_script_frees_a_lock_of_crossed_retries_only_as_a_named_leak(incident, a
     incident.run(f"revoke {arguments} --yes --how release")
 
     assert len(holders - keys_of(incident)) == freed
-
-
-@pytest.mark.parametrize(
-    ("after_s", "expected"), [(28, []), (31, ["deadlock"]), (34, ["deadlock"])]
-)
-def test_second_check_reports_crossed_retries_even_in_a_pause(incident, after_s, expected):
-    cross(incident, pause_s=2)
-
-    assert verdicts(incident, "check /l/") == []
-    incident.cluster.clock.advance(after_s)
-    assert verdicts(incident, "check /l/") == expected
-
-
-def test_first_check_of_a_prefix_is_critical_for_crossed_retries_that_a_scan_saw(incident):
-    cross(incident)
-    incident.run("scan /")
-
-    assert (verdicts(incident, "check /l/"), incident.status) == (["deadlock"], 2)
-
-
-@pytest.mark.parametrize("after_s", [60 + step * 0.37 for step in range(9)])
-@pytest.mark.parametrize(
-    ("timeout_s", "pause_s", "expected"),
-    [(1, 2, []), (1, 0.01, ["deadlock"]), (5, 2, ["deadlock"])],
-)
-def test_check_needs_sessions_that_are_queued_most_of_the_time(
-    incident, timeout_s, pause_s, expected, after_s
-):
-    cross(incident, timeout_s=timeout_s, pause_s=pause_s)
-    incident.cluster.clock.advance(2.3)
-    assert " waiters=2;" in incident.run("check /l/ --max-hold 1h")
-    incident.cluster.clock.advance(after_s)
-
-    assert verdicts(incident, "check /l/ --max-hold 1h") == expected
-
-
-def test_polls_that_two_checks_happen_to_see_are_no_deadlock(incident):
-    first, second = incident.lock("/l/a"), incident.lock("/l/b")
-    for _ in range(2):
-        retry(incident, "/l/b", first, timeout_s=0.3, times=100)
-        retry(incident, "/l/a", second, timeout_s=0.3, times=100)
-        report = incident.json("check /l/")
-        incident.cluster.clock.advance(60)
-
-        assert [len(lock["waiters"]) for lock in report["locks"]] == [1, 1]
-        assert report["findings"] == []
-
-
-@pytest.mark.parametrize(
-    "timing",
-    [
-        {"timeout_s": TRY_LOCK_S, "pause_s": 0.5},
-        {"timeout_s": 2, "pause_s": 8},
-        {"timeout_s": 25, "times": 1},
-        {"times": 2},
-    ],
-    ids=["polling", "mostly paused", "one attempt", "stopped"],
-)
-def test_sessions_that_do_not_keep_waiting_are_no_deadlock(incident, timing):
-    cross(incident, **timing)
-
-    assert verdicts(incident, "scan /l/ --window 35s") == ["suspected-leak"] * 2
-
-
-@pytest.mark.parametrize(("times", "expected"), [(100, ["deadlock"]), (2, [])])
-def test_repeated_scan_outlasts_the_pause_between_attempts(incident, times, expected):
-    cross(incident, timeout_s=10, pause_s=5, times=times)
-    incident.run("scan /l/")
-
-    for _ in range(3):
-        assert verdicts(incident, "scan /l/") == [*expected, *["suspected-leak"] * 2]
-        assert incident.took_s < 31
-
-
-def test_reported_deadlock_lasts_through_pauses_until_the_retries_stop(incident):
-    cross(incident, timeout_s=10, pause_s=7, times=27)
-    found, began_at = [], incident.cluster.now
-    for at_s in (0, 51, *(11 + 68 * number for number in range(2, 7)), 500, 560):
-        incident.cluster.clock.advance(began_at + at_s - incident.cluster.now)
-        found.append(verdicts(incident, "check /l/"))
-
-    assert (found[1:7], found[-1]) == ([["deadlock"]] * 6, [])
-
-
-def test_deadlock_of_retries_with_waiters_gets_one_step_for_each_lock(incident):
-    cross(incident)
-    incident.lock("/l/a")
-    incident.lock("/l/b")
-
-    screen = incident.run("scan /l/")
-
-    assert revoke_steps(screen) == [
-        f"lockdoctor revoke {name} --prefix /l/ --how release" for name in ("/l/a", "/l/b")
-    ]
-
-
-def test_cycle_of_retries_in_many_directories_gets_steps_with_the_scanned_prefix(incident):
-    names = [f"/l/{tenant * 60}/lock" for tenant in "abcdefghijklmnop"]
-    sessions = list(map(incident.lock, names))
-    for name, session in zip(names, [*sessions[1:], sessions[0]], strict=True):
-        retry(incident, name, session)
-
-    steps = revoke_steps(incident.run("scan /l/"))
-
-    assert steps[0] == f"lockdoctor revoke {names[0]} --prefix /l/ --how release"
