@@ -321,7 +321,7 @@ class SameCandidate(Evidence, frozen=True, tag="same-candidate"):
 
 
 class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
-    """The holder's session waits for another lock, so it might not release this one."""
+    """The holder's session waits for another lock. The holder may be stuck behind that one."""
 
     lock: bytes
     is_attempt: bool = False
@@ -347,6 +347,8 @@ class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
         return not self.is_attempt or self.limit_s is None
 
     def sentence(self) -> str:
-        waits = "has itself queued" if self.is_attempt else "is itself waiting"
-        remark = "may be the cause" if self.is_likely_cause else "is not over its limit"
-        return f"The holder {waits} for {brief_name(self.lock)}, which {remark}."
+        if self.is_for_reader:
+            return f"The holder is itself waiting for {brief_name(self.lock)}."
+        # Not "the holder": on a replica, the wait may be that of an unrelated request.
+        waits = "has also queued" if self.is_attempt else "is also waiting"
+        return f"Its session {waits} for {brief_name(self.lock)}."

@@ -115,9 +115,10 @@ class Advice(enum.Enum):
     )
     FIND_SERVICE = "Check whether the service is still running."
     FREE_OTHER_LOCK_FIRST = (
-        "First release the lock that this holder is waiting for. Then scan again."
+        "The holder may only be stuck behind the other lock, so check that one first. Free this"
+        " lock only if it has leaked."
     )
-    LET_HOLDER_FINISH = "Give the holder time to finish. Then scan again."
+    LET_HOLDER_FINISH = "The holder may be finishing. Free the lock only if it makes no progress."
     SCAN_WHOLE_LOCK = "Scan the whole lock: use its name as the prefix."
     ALLOW_READING = "Allow this user to read the lease, then scan again."
     SCAN_AGAIN = "Scan again."

@@ -116,10 +116,12 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """A lower bound on the number of waiters that gave up behind this holder before the run."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
+    is_wait_mutual: bool = False
+    """Whether that wait leads back to this session, in a cycle that is too young or times out."""
     cycle: CyclePart | None = None
     """Set if the lock has the verdict DEADLOCK. `waits_for` then names no lock of the cycle."""
-    grace_ends_at: float | None = None
-    """Set if the holder was stuck behind another lock until less than one limit ago."""
+    is_in_grace_period: bool = False
+    """Whether the holder was stuck behind another lock until less than one limit ago."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
     is_released: bool = False
@@ -148,8 +150,9 @@ class LockReport(Struct, frozen=True, kw_only=True):
         return bounds if bounds and bounds.holds >= MIN_HOLDS else None
 
     @property
-    def is_in_grace_period(self) -> bool:
-        return self.grace_ends_at is not None
+    def has_waited(self) -> bool:
+        """Whether the hold may be long only because its session waits, or waited, for a lock."""
+        return self.waits_for is not None or self.is_in_grace_period
 
     @property
     def lock_count(self) -> int:

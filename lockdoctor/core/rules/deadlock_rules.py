@@ -132,13 +132,15 @@ def analyze_waits(
             return _note_wait(report, queued_for[lock_id])
         return report
 
-    tried = recent.waits.map_tried_locks()
-    adjusted = [_add_attempts(adjust(report), tried) for report in reports]
+    tried, mutual = recent.waits.map_tried_locks(), recent.waits.find_mutual_waiters()
+    adjusted = [_add_attempts(adjust(report), tried, mutual) for report in reports]
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
     return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers())
 
 
-def _add_attempts(report: LockReport, tried: Mapping[LeaseId, HolderWaits]) -> LockReport:
+def _add_attempts(
+    report: LockReport, tried: Mapping[LeaseId, HolderWaits], mutual: Collection[LeaseId]
+) -> LockReport:
     """
     Adjust a report whose holder has tried to acquire another lock.
 
@@ -148,6 +150,7 @@ def _add_attempts(report: LockReport, tried: Mapping[LeaseId, HolderWaits]) -> L
     holder = report.lock.holder
     if holder is None or holder.lease_id not in tried or report.verdict.kind in DEADLOCK_VERDICTS:
         return report
+    report = replace(report, is_wait_mutual=holder.lease_id in mutual)
     return _note_wait(report, tried[holder.lease_id])
 
 

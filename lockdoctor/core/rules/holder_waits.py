@@ -15,6 +15,7 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, LockKey
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.strong_components import find_strong_components
 from lockdoctor.core.rules.wait_graph import map_awaited_locks
 
 
@@ -88,6 +89,14 @@ class Waits:
                 if session not in tried or not tried[session].is_likely_cause:
                     tried[session] = attempt
         return tried
+
+    def find_mutual_waiters(self) -> set[LeaseId]:
+        """Return the sessions whose waits or attempts lead back to one of their own holds."""
+        holders_ahead: dict[LeaseId, list[LeaseId]] = {}
+        for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
+            for session in sessions:
+                holders_ahead.setdefault(session, []).append(lock.keys[0].lease_id)
+        return set[LeaseId]().union(*find_strong_components(holders_ahead))
 
     def find_blockers(self) -> Blockers:
         """Return the sessions that are behind a stuck hold, or have waited for long."""

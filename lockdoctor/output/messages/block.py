@@ -121,24 +121,15 @@ class Block(Struct, frozen=True, dict=True):
     def situation(self) -> Situation:
         return classify_finding(self.finding)
 
-    @property
-    def is_finishing(self) -> bool:
-        """Whether the hold looks leaked, but was stuck behind another lock until recently."""
-        lock = self.finding.lock
-        return lock is not None and lock.is_in_grace_period and self.situation in RELEASABLE
-
     @cached_property
     def leak_sign(self) -> LeakSign | None:
         """The evidence that the hold has leaked; None if it has none, or has an excuse."""
-        if self.situation not in RELEASABLE or self.is_finishing:
-            return None
-        return find_leak_sign(self.finding)
+        return find_leak_sign(self.finding) if self.situation in RELEASABLE else None
 
     @property
     def is_unproven(self) -> bool:
         """Whether the hold has neither a proof of a leak nor an excuse, so the user must check."""
-        has_excuse = self.situation not in RELEASABLE or self.is_finishing
-        return not has_excuse and self.leak_sign not in PROOFS
+        return self.situation in RELEASABLE and self.leak_sign not in PROOFS
 
     @property
     def is_log_next(self) -> bool:

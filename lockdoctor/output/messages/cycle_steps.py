@@ -72,7 +72,7 @@ def _list_commands(
     """Yield each lock that `revoke` would accept, with its command for this write."""
     user_flags = report.user_flags
     for lock in locks:
-        release = commands.prepare_release(lock, user_flags, notes=report.notes, may_wait=True)
+        release = commands.prepare_release(lock, user_flags, notes=report.notes)
         if release and (command := commands.release_command([release], user_flags, action)):
             yield lock, command
 

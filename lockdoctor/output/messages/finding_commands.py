@@ -6,10 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import VerdictKind, first_evidence
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.notes import Note
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
@@ -55,9 +54,6 @@ def _candidate_commands(
             if leases
             else _suggest_show_key(verdict.key, user_flags)
         )
-        return
-    if (wait := first_evidence([verdict], HolderWaits)) and wait.is_likely_cause:
-        yield _suggest_show_holder(finding, user_flags)  # the real cause is another lock
         return
     match verdict.kind:
         case VerdictKind.LEAKED_LOCK | VerdictKind.SUSPECTED_LEAK:

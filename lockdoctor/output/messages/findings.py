@@ -24,7 +24,6 @@ from lockdoctor.core.evidence.keys import (
 )
 from lockdoctor.core.evidence.queue import (
     Blocks,
-    HolderWaits,
     WaitCycle,
     WaitersExpired,
     WaitersNotRenewed,
@@ -82,12 +81,11 @@ MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
 )
-JUST_UNBLOCKED = "Its holder was stuck behind another lock until recently, and may be finishing."
+JUST_UNBLOCKED = "Its holder was just unblocked, and may be finishing."
 MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 FOR_PROGRESS = "for progress, though a job can be quiet."
 HOW_TO_TELL = f"Check the holder's log {FOR_PROGRESS}"
-WORKER_OR_STANDBY = "It may be a blocked worker, or a standby that has leaked this lock."
 
 MAY_BE_NO_DEADLOCK = (
     "If a service shares its session, each may be a leak or a long job instead, so check each"
@@ -99,7 +97,6 @@ _CAVEAT_EVIDENCE = (
     FreedBefore,
     ReportedBefore,
     UsualLength,
-    HolderWaits,
     ForeignHolder,
     OtherLeaseNamed,
     WaitersExpired,
@@ -263,8 +260,6 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
         yield from _describe_behavior(verdict, lock)
     if lock.cycle and verdict.kind in FLAGGING_VERDICTS:
         yield IN_CYCLE
-    if lock.is_in_grace_period:
-        yield JUST_UNBLOCKED
     if lock.is_presumed_leader:
         yield LEADER_NAME if is_named_like_leader(lock.lock.name) else MASTER_IN_NAME
     if lock.lock.basis is Basis.NAME:
@@ -278,11 +273,15 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
             or (isinstance(fact, LimitSource) and fact.overridden)
         ):
             yield fact.sentence()
-    # Only a leak has the wait as evidence. A writer with a TTL of 1h is not suspected until its
-    # first keepalive, so for 20m nothing else would name the reader that blocks it.
-    wait = lock.waits_for
-    if wait and not wait.is_attempt and not first_evidence(lock.verdicts, HolderWaits):
-        yield f"The holder is itself waiting for {brief_name(wait.lock)}."
+    yield from describe_waits(lock)
+
+
+def describe_waits(lock: LockReport) -> Iterator[str]:
+    """Yield what the holder's session waits for, or that it was stuck until recently."""
+    if lock.waits_for:
+        yield lock.waits_for.sentence()
+    if lock.is_in_grace_period:
+        yield JUST_UNBLOCKED
 
 
 def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
@@ -303,9 +302,7 @@ def _describe_impact(
     # Unless the hold is far longer than the lock's history, it could be a long job or a leader.
     is_outlier = isinstance(verdict.reason, FarBeyondPast)
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
-    # If the holder is itself waiting for another lock, that is the likelier cause, and
-    # `list_caveats` reports it.
-    if is_ambiguous and with_hedge and not first_evidence([verdict], HolderWaits):
+    if is_ambiguous and with_hedge:
         yield from _describe_possible_causes(verdict, lock, report)
     elif (
         not is_ambiguous

@@ -26,7 +26,7 @@ from lockdoctor.output.messages.findings import brief_title, underlying_leak
 from lockdoctor.output.messages.holder import has_searched, is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks
-from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_queued
+from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_waited
 from lockdoctor.output.messages.stack_steps import add_stack_steps
 from lockdoctor.output.messages.steps import (
     ASKS_EACH,
@@ -37,13 +37,9 @@ from lockdoctor.output.messages.steps import (
     find_holder,
     find_limit_time,
     find_process,
-    inspect_after_grace,
-    inspect_cause,
     inspect_step,
-    inspect_waiting_holder,
     is_only_suspect,
     is_short,
-    release_session,
     release_several,
     release_unproven,
     rescan_command,
@@ -93,13 +89,19 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
             report, keyless, is_leak=False
         ):
             steps += filter(None, [find_process(None, report)])
-    # Without the step that follows it, an unproven `revoke` would look like the only choice.
-    healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.purpose is Purpose.DECLARE)
-    steps = [*steps[:MAX_STEPS], *healthy]
+    steps = _shorten(steps)
     if has_several and (in_cycles := [lock for block in blocks for lock in block.cycle_locks]):
         own = list_cycle_steps(in_cycles, report)
         steps = _merge_steps(own, steps) if blocks[0].cycle_locks else _merge_steps(steps, own)
     return add_tracing_steps(steps, report, blocks, partial(rescan_command, report))
+
+
+def _shorten(steps: Sequence[Step]) -> list[Step]:
+    """Return the first MAX_STEPS steps, or more if that would leave a lock without its `revoke`."""
+    end = max([MAX_STEPS, *(number for number, step in enumerate(steps, 1) if step.is_revoke)])
+    # Without the step that follows it, an unproven `revoke` would look like the only choice.
+    healthy = (step for step in steps[end : end + 1] if step.purpose is Purpose.DECLARE)
+    return [*steps[:end], *healthy]
 
 
 def _merge_steps(first: Sequence[Step], second: Sequence[Step]) -> list[Step]:
@@ -151,46 +153,30 @@ def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
 
 def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for several findings outside cycles. The last are the least important."""
-    worst_cause = next(_drop_bystanders(blocks, report), None)
-    worst = worst_cause or blocks[0]
+    worst = _find_worst_cause(blocks, report)
     blocks = [block for block in blocks if _may_add_steps(block)]
-    causes = list(_drop_bystanders(blocks, report)) if worst_cause else blocks
-    holds = [block.finding for block in causes if block.situation in RELEASABLE]
-    releases = list(filter(None, _release_proven(causes, report)))
-    unproven = release_unproven([block.finding for block in causes if block.is_unproven], report)
-    # A worker that has queued for another lock may be over its limit only because of that wait.
-    proven = (block.finding for block in causes if block.leak_sign in PROOFS)
-    inspect_awaited, release_queued = None, None
-    if queued := next(filter(has_queued, proven), None):
-        inspect_awaited = inspect_cause(queued, report, "Inspect the awaited lock")
-        release_queued = release_session(queued, report, is_named=True)
-    has_revoke = bool(releases or unproven or release_queued)
-    waiting = _select(blocks, Situation.HOLDER_WAITS)
+    releasable = [block for block in blocks if block.situation in RELEASABLE]
+    holds = [block.finding for block in releasable]
+    unproven = [it.finding for it in releasable if it.is_unproven or has_waited(it.finding)]
+    releases = list(filter(None, _release_proven(blocks, report)))
+    releases += release_unproven(unproven, report)
     steps: list[Step | None]
     if worst.cycle_locks:
         steps = []
-    elif worst_cause is None and len(waiting) == len(blocks) > 1:
-        # Each holder has queued for another's lock, too briefly for a cycle. Any may be the cause.
-        steps = [find_holder(worst.finding, report, for_all=True)]
-        steps += (inspect_waiting_holder(it.finding, report) for it in waiting[:MAX_STEPS])
-    elif worst.situation in RELEASABLE or (has_revoke and worst.situation in _COVERED_BY_RELEASES):
+    elif worst.situation in RELEASABLE or (releases and worst.situation in _COVERED_BY_RELEASES):
         # If an earlier run identified one holder, still suggest how to find the others.
         unknown = (hold for hold in holds if not is_holder_known(hold, report))
         first = islice(chain(unknown, holds), 1)
         steps = [find_holder(underlying_leak(hold), report, for_all=True) for hold in first]
-        if not has_revoke:
+        if not releases:
             steps.append(
-                stop_rewriter(worst.finding, report)
-                or inspect_after_grace(worst.finding, report)
-                or inspect_step(worst.finding, report)
+                stop_rewriter(worst.finding, report) or inspect_step(worst.finding, report)
             )
     else:  # such as a missing lease, which has steps of its own
         steps = list(worst.steps)
     steps += releases
-    steps += (inspect_waiting_holder(block.finding, report) for block in waiting[:1])
-    steps += (inspect_awaited, unproven or release_queued)
     if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
-        command = commands.scan_command(report.prefixes, report.user_flags, name="init")
+        command = commands.init_command(report.prefixes, report.user_flags.for_several_locks())
         steps.append(Step("If one is healthy", command, ASKS_EACH, purpose=Purpose.DECLARE))
     for key in report.unknown_rows[:1]:
         steps.append(unknown_key_step(key.lock, report, brief_title(key)))
@@ -207,21 +193,23 @@ def _may_add_steps(block: Block) -> bool:
     return may_be_freed and not block.cycle_locks
 
 
-def _drop_bystanders(blocks: Sequence[Block], report: Report) -> Iterator[Block]:
+def _find_worst_cause(blocks: Sequence[Block], report: Report) -> Block:
     """
-    Drop the holds that must not hide the steps for a real leak, although they can rank above it.
+    Return the finding whose steps come first. Some holds rank above a real leak, but yield to it.
 
-    A presumed leader's standbys count as waiters. A holder that waits for another reported lock,
-    or did until a moment ago, can finish by itself.
+    A presumed leader's standbys count as waiters. A holder that waits for another reported lock
+    can finish by itself.
     """
     reported = {lock.lock.name for lock in report.flagged_locks}
-    for block in blocks:
-        lock = block.finding.lock
-        blocker = lock.waits_for.lock if lock and lock.waits_for else None
-        is_stuck = block.situation is Situation.HOLDER_WAITS and blocker in reported
-        is_excused = is_stuck or block.is_finishing or block.situation is Situation.PRESUMED_LEADER
-        if not is_excused or block.cycle_locks:
-            yield block
+
+    def rank(block: Block) -> tuple[bool, bool]:
+        wait = block.finding.lock.waits_for if block.finding.lock else None
+        is_leader = block.situation is Situation.PRESUMED_LEADER and not block.cycle_locks
+        return is_leader, wait is not None and wait.lock in reported
+
+    # Usually the first will do, and a report can have thousands.
+    causes = (block for block in blocks if not any(rank(block)))
+    return next(causes, None) or min(blocks, key=rank)
 
 
 def _release_proven(blocks: Sequence[Block], report: Report) -> Iterator[Step | None]:
@@ -232,7 +220,7 @@ def _release_proven(blocks: Sequence[Block], report: Report) -> Iterator[Step | 
         )
     for sign, proof in PROOFS.items():
         proven = (block.finding for block in blocks if block.leak_sign is sign)
-        findings = [finding for finding in proven if not has_queued(finding)]
+        findings = [finding for finding in proven if not has_waited(finding)]
         yield release_several(findings, report, proof)
 
 

@@ -43,11 +43,8 @@ def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease |
     may_use_prefix = len(leaks) >= MIN_FOR_PREFIX and not report.user_flags.is_portable
     # With --kind, a prefix would also treat any keys that appear under it later as locks.
     may_use_prefix = may_use_prefix and "--kind" not in report.user_flags.limits
-    # Selecting by prefix skips these locks, so they have to be named:
-    # - a lock whose holder has queued for another lock
-    # - a lock whose name nearly matches a [[lock]] table
-    is_protected = any(lock.waits_for for lock, _ in leaks) or find_missed_locks(notes)
-    may_use_prefix = may_use_prefix and not is_protected
+    # A prefix does not select a lock whose name nearly matches a [[lock]] table.
+    may_use_prefix = may_use_prefix and not find_missed_locks(notes)
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         return _release_by_name(releases, report)
@@ -61,9 +58,7 @@ def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
     """Return `revoke` with the scan's prefixes; None if it would ask about none of these holds."""
     user_flags = report.user_flags.for_several_locks()
     holds = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
-    # A prefix never selects a lock whose holder has queued for another.
-    askable = (hold for hold in holds if not hold[0].waits_for)
-    if not any(prepare_release(lock, user_flags, leak, report.notes) for lock, leak in askable):
+    if not any(prepare_release(lock, user_flags, leak, report.notes) for lock, leak in holds):
         return None
     count = count_covered_locks(filter(_may_be_revoked, report.recognized_groups))
     return revoke_command(user_flags, prefixes=list_repeated_prefixes(report), count=count)

@@ -11,18 +11,17 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.core.evidence.holds import UsualLength
-from lockdoctor.core.evidence.queue import Blocks, HolderWaits
+from lockdoctor.core.evidence.queue import Blocks
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.formatting import (
     ALL_FLAG_HINT,
     and_more,
     at_most,
-    brief_name,
     count,
     lock_title,
 )
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.model.verdict import VerdictKind, first_evidence
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
@@ -123,7 +122,11 @@ def explain_findings(
                 text += f" {_describe_look_alikes(group)}"
                 if shows_usual:
                     explained = [b for b in group if not _repeats_row(b, shows_all=shows_all)]
-            lists = [*_list_by_explanation(explained), *_list_by_session(group)]
+            lists = [
+                *_list_by_explanation(explained),
+                *_list_by_wait(group),
+                *_list_by_session(group),
+            ]
             shown = lists if shows_all else lists[:MAX_ROWS]
             lines = [HolderLine(label, name_locks(members)) for label, members in shown]
             yield _build_message(first, text, list_details(group))._replace(groups=lines)
@@ -208,6 +211,15 @@ def _explain_member(block: Block) -> str:
     return _explain_hold(block) if block.leak_sign else ""
 
 
+def _list_by_wait(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
+    """Group the long holds whose sessions wait for the same lock, or were just unblocked."""
+    by_wait: dict[str, list[Block]] = defaultdict(list)
+    for block in blocks:
+        for sentence in wording.describe_waits(block.finding.lock) if block.finding.lock else ():
+            by_wait[sentence.removesuffix(".")].append(block)
+    return list(by_wait.items())
+
+
 def _list_by_session(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
     """Group the long holds that share a session."""
     by_lease: dict[object, list[Block]] = defaultdict(list)
@@ -246,14 +258,9 @@ def _explain_hold(block: Block) -> str:
     verdict, lock = underlying_leak(block.finding)
     if lock is None or not block.is_long_hold:
         return ""
-    if lock.is_in_grace_period:
-        return "Just unblocked, and may be finishing"
-    wait = first_evidence([verdict], HolderWaits)
     match block.situation:
         case Situation.PRESUMED_LEADER:
             return _NAMED_LIKE_LEADER
-        case Situation.HOLDER_WAITS if wait:
-            return f"May be stuck behind {brief_name(wait.lock)}"
         case Situation.MAY_BE_WAITING:
             return "May be waiting behind an older key"
         case Situation.BEFORE_LIMIT:
@@ -282,10 +289,8 @@ def _list_remarks(block: Block) -> list[HolderLine]:
         return block.also
     # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
     omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY, wording.IN_CYCLE}
-    omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, wording.JUST_UNBLOCKED}
+    omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, *wording.describe_waits(lock)}
     explained: tuple[type, ...] = (ShortHolds, UsualLength, SlowExpiry)
-    if block.situation is Situation.HOLDER_WAITS:
-        explained += (HolderWaits,)
     if lock.cycle:
         explained += (Blocks,)
     omitted |= {fact.sentence() for fact in verdict.evidence if isinstance(fact, explained)}

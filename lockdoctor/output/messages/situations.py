@@ -6,7 +6,6 @@ import enum
 
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FarBeyondPast, MovesByExpiry
-from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
@@ -29,8 +28,6 @@ class Situation(enum.Enum):
     """No recent keepalive was seen. The holder may be gone, paused, or renew rarely or never."""
     PRESUMED_LEADER = enum.auto()
     """The lock is named like a leader election. It is freed only after it exceeds a limit."""
-    HOLDER_WAITS = enum.auto()
-    """The holder's session waits for another lock: a blocked worker, or a standby with a leak."""
     MAY_BE_WAITING = enum.auto()
     """
     The key may be a waiter. The steps are for an older key in its directory, the possible holder.
@@ -78,8 +75,6 @@ def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
     """Return the first excuse that a leak or suspect has, or else how certain it is."""
     if lock.is_presumed_leader:
         return Situation.PRESUMED_LEADER
-    if (wait := first_evidence([verdict], HolderWaits)) and wait.is_likely_cause:
-        return Situation.HOLDER_WAITS
     if lock.lock.seniority is Seniority.LATER:
         return Situation.MAY_BE_WAITING
     if verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None:
@@ -140,6 +135,6 @@ def is_unproven(finding: Finding) -> bool:
     return is_suspected and find_leak_sign(finding) not in PROOFS
 
 
-def has_queued(finding: Finding) -> bool:
-    """Return whether a holder has queued for another lock, which may be why it is late."""
-    return first_evidence([underlying_leak(finding).verdict], HolderWaits) is not None
+def has_waited(finding: Finding) -> bool:
+    """Return whether a hold may be long only because its session has waited for another lock."""
+    return finding.lock is not None and finding.lock.has_waited

@@ -17,7 +17,6 @@ from typing import NamedTuple
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
-from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
@@ -52,7 +51,7 @@ from lockdoctor.output.messages.situations import (
     RELEASABLE,
     Situation,
     classify_finding,
-    has_queued,
+    has_waited,
     is_unproven,
 )
 from lockdoctor.output.messages.suggested_commands import Flags
@@ -60,6 +59,9 @@ from lockdoctor.output.status import SUSPECT, headline_status, verdict_status
 
 MAX_STEP_CHARS = 1000
 """Longer commands are omitted. A monitoring system could truncate one and change its meaning."""
+
+MAX_OWN_STEPS = 6
+"""If more holds may be healthy, they share one step, which asks about each."""
 
 DEFAULT_WINDOW_S = 60
 
@@ -78,10 +80,6 @@ class Purpose(enum.Enum):
     """Run `init`, in case the lock is healthy."""
     INSPECT = enum.auto()
     """Run `show` on the finding's own lock."""
-    INSPECT_CAUSE = enum.auto()
-    """Run `show` on the lock that the holder waits for."""
-    INSPECT_LATER = enum.auto()
-    """Run `show` once the lock's grace period has ended."""
     FIND_CODE = enum.auto()
     """Run a command with --source."""
     FIX = enum.auto()
@@ -250,7 +248,7 @@ def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
     others = (
         other
         for other in held
-        if other.lock and other.lock.lock.id != lock.lock.id and not other.lock.is_in_grace_period
+        if other.lock and other.lock.lock.id != lock.lock.id
         if find_leaking_lease(other) == lease_id
         if classify_finding(other) in RELEASABLE and not _may_be_healthy(other)
     )
@@ -259,7 +257,7 @@ def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
 
 def _may_be_healthy(finding: Finding) -> bool:
     """Return whether a hold is unproven, or may be late only because it waited for a lock."""
-    return is_unproven(finding) or has_queued(finding) or finding.cycle is not None
+    return is_unproven(finding) or has_waited(finding) or finding.cycle is not None
 
 
 def is_only_suspect(finding: Finding) -> bool:
@@ -304,21 +302,20 @@ def release_several(findings: Sequence[Finding], report: Report, proof: str) -> 
     return _build_release_step(f"Free {which} {proof}", release, releasable)
 
 
-def release_unproven(findings: Sequence[Finding], report: Report) -> Step | None:
+def release_unproven(findings: Sequence[Finding], report: Report) -> list[Step]:
     """
-    Return one step for all unproven holds. It names a lock only if there is no choice to make.
+    Return the steps for the holds that may be healthy. They cover every one, and choose none.
 
     Waiters, usual lengths and lines that can leak all fit a healthy job too. So `revoke` goes
-    through the holds, and the user decides.
+    through the holds, and the user decides. But if sessions wait for other locks, the order
+    matters: freeing one lock may let another's holder finish. Then a few holds get a step each.
     """
-    if len(findings) == 1 and (lock := findings[0].lock):
-        release = release_group(findings, report)
-        label = f"If {brief_title(lock)} has leaked"  # "it" could be the previous step's lock
-        return _build_release_step(label, release, findings) if release else None
-    command = ask_about_each(findings, report)
-    return (
-        Step("If one has leaked", command, ASKS_EACH, purpose=Purpose.REVOKE) if command else None
-    )
+    if len(findings) > (MAX_OWN_STEPS if any(map(has_waited, findings)) else 1):
+        command = ask_about_each(findings, report)
+        step = Step("If one has leaked", command or "", ASKS_EACH, purpose=Purpose.REVOKE)
+        return [step] if command else []
+    steps = (release_session(it, report, is_named=True) for it in sorted(findings, key=has_waited))
+    return [step for step in steps if step]
 
 
 def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Finding]) -> Step:
@@ -358,8 +355,6 @@ def _free_unrenewed(finding: Finding, report: Report) -> Step | None:
     if step := _free_now(finding, report):
         return step
     if lock is None or finding.verdict.kind is not VerdictKind.BLOCKED_QUEUE:
-        return None
-    if lock.waits_for:
         return None
     if release := release_stopped_session(lock, report):
         # With a TTL of a day, a live holder sends no keepalive for hours either.
@@ -431,16 +426,6 @@ def scan_at_limit(finding: Finding, report: Report) -> Step | None:
     )
 
 
-def inspect_after_grace(finding: Finding, report: Report) -> Step | None:
-    """Say when to look again at a lock in its grace period, which gets no `revoke` until then."""
-    lock = finding.lock
-    if lock is None or lock.grace_ends_at is None:
-        return None
-    label = f"Look again after {format_time(math.ceil(lock.grace_ends_at))}"
-    command = commands.show_command(lock.lock, report.user_flags)
-    return Step(label, command, "its grace period then ends", purpose=Purpose.INSPECT_LATER)
-
-
 def inspect_step(finding: Finding, report: Report) -> Step:
     """Return the step that shows more about a finding."""
     if finding.lock is None or finding.lock.lock.holder is None:
@@ -458,37 +443,12 @@ def stop_rewriter(finding: Finding, _: Report) -> Step | None:
     return Step("Free the lock", text=text)
 
 
-def inspect_cause(
-    finding: Finding, report: Report, label: str = "Inspect that lock"
-) -> Step | None:
-    """Suggest inspecting the lock that the holder is waiting for."""
-    waits = first_evidence([underlying_leak(finding).verdict], HolderWaits)
-    if waits is None or not commands.is_nameable(waits.lock):
+def _inspect_reader(finding: Finding, report: Report) -> Step | None:
+    """Suggest `show` for the reader that blocks a writer, which `revoke` would refuse to free."""
+    wait = finding.lock.waits_for if finding.lock else None
+    if wait is None or not wait.is_for_reader or not commands.is_nameable(wait.lock):
         return None
-    command = commands.show_name_command(waits.lock, report.user_flags)
-    return Step(label, command, purpose=Purpose.INSPECT_CAUSE)
-
-
-def inspect_waiting_holder(finding: Finding, report: Report) -> Step | None:
-    """Suggest `show` for a lock whose holder waits. Only `show` offers to free such a lock."""
-    if not release_waiting_holder(finding, report):
-        return None
-    step = inspect_step(finding, report)
-    return step._replace(label="Inspect this lock", note="it may have leaked")
-
-
-def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
-    """Return the `revoke` step of `show` for a lock that a standby may have leaked."""
-    (verdict, lock), user_flags = underlying_leak(finding), report.user_flags
-    if lock is None or classify_finding(finding) is not Situation.HOLDER_WAITS:
-        return None
-    if finding.cycle:  # it has such a step already
-        return None
-    release = commands.prepare_release(lock, user_flags, verdict, report.notes, may_wait=True)
-    command = commands.release_command([release], user_flags) if release else None
-    if command is None:
-        return None
-    return Step("If it has leaked", command, "asks first", purpose=Purpose.REVOKE)
+    return Step("Inspect the reader", commands.show_name_command(wait.lock, report.user_flags))
 
 
 def advice_step(finding: Finding, _: Report) -> Step:
@@ -506,15 +466,14 @@ def _close_sessions(finding: Finding, report: Report) -> Step | None:
     return Step("Fix", text=text, purpose=Purpose.FIX)
 
 
-_LEAK_STEPS = (inspect_cause, find_holder, stop_rewriter, release_step, inspect_after_grace)
+_LEAK_STEPS = (_inspect_reader, find_holder, stop_rewriter, release_step)
 
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
     Situation.HOLDER_EXITED: (_free_now,),
     Situation.NOT_KEPT_ALIVE: (find_holder, _free_unrenewed, advice_step),
-    Situation.PRESUMED_LEADER: (_declare, inspect_cause, find_holder),
-    Situation.HOLDER_WAITS: (inspect_cause, inspect_waiting_holder, find_holder),
+    Situation.PRESUMED_LEADER: (_declare, find_holder),
     Situation.MAY_BE_WAITING: (),
-    Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),
+    Situation.BEFORE_LIMIT: (_inspect_reader, find_holder, scan_at_limit),
     Situation.KNOWN_LEAK: (*_LEAK_STEPS, _give_own_limit),
     Situation.POSSIBLE_LEAK: (*_LEAK_STEPS, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),

@@ -280,9 +280,7 @@ def test_canceled_read_gives_up_its_lookups_and_keeps_the_connection() -> None:
 
 
 @pytest.mark.etcd
-def test_sample_timestamps_bound_the_true_lease_deadline(
-    etcd: EtcdServer
-) -> None:
+def test_sample_timestamps_bound_the_true_lease_deadline(etcd: EtcdServer) -> None:
 
     async def scenario() -> None:
         async with (

@@ -269,7 +269,7 @@ def a_deadlock(
     return a_report(
         in_cycle(locks[0]),
         in_cycle(locks[1]),
-        a_lock_report(locks[2], stuck),
+        replace(a_lock_report(locks[2], stuck), waits_for=HolderWaits(second)),
         blocking=tuple(
             BlockedLock(
                 lock=lock.id,

@@ -31,12 +31,11 @@ from lockdoctor.output.messages.situations import (
     RELEASABLE,
     Situation,
     classify_finding,
-    has_queued,
+    has_waited,
 )
 from lockdoctor.output.messages.steps import (
     INSPECT,
     ON_EACH_HOST,
-    Purpose,
     Step,
     healthy_step,
     rescan_command,
@@ -132,14 +131,12 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
 
 
 def _select_brief_steps(steps: Sequence[Step]) -> Sequence[Step]:
-    """Return the steps up to the revoke, or else one that says what to look at, or when."""
+    """Return the steps up to the revoke; none if there is no revoke."""
     # Never offer a revoke without the steps before it: the lock may be a healthy job.
     for index, step in enumerate(steps):
         if step.is_revoke:
             return steps[: index + 1]
-    return [
-        step for step in steps if step.purpose in {Purpose.INSPECT_CAUSE, Purpose.INSPECT_LATER}
-    ]
+    return []
 
 
 def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:
@@ -177,7 +174,7 @@ def _list_steps(block: Block, check: CheckResult) -> Iterator[Step]:
     for step in block.steps:
         yield step
         is_leak = step.is_revoke and classify_finding(finding) in RELEASABLE
-        if is_leak and not has_queued(finding) and is_holder_known(finding, block.report):
+        if is_leak and not has_waited(finding) and is_holder_known(finding, block.report):
             yield Step("Or restart the holder", text=_describe_restart_cost(block, check))
 
 

@@ -111,9 +111,9 @@ def mark_grace_periods(
     for report in reports:
         holder = report.lock.holder
         state = blocked.get(holder.hold) if blocked and holder else None
-        if state and (ends_at := _find_grace_end(report, state, data)):
+        if state and _is_in_grace_period(report, state, data):
             verdicts = tuple(map(_advise_waiting, report.verdicts))
-            yield replace(report, verdicts=verdicts, grace_ends_at=ends_at)
+            yield replace(report, verdicts=verdicts, is_in_grace_period=True)
         else:
             yield report
 
@@ -124,13 +124,11 @@ def _advise_waiting(verdict: Verdict) -> Verdict:
     return verdict
 
 
-def _find_grace_end(report: LockReport, state: BlockedHold, data: ScanData) -> float | None:
-    """Return when a hold's grace period ends; None if it is not in one."""
+def _is_in_grace_period(report: LockReport, state: BlockedHold, data: ScanData) -> bool:
     cannot_finish = report.has_holder_exited or report.verdict.kind in DEADLOCK_VERDICTS
     if state.unblocked_at is None or cannot_finish:
-        return None
-    ends_at = state.unblocked_at + _limit_s(report, data)
-    return ends_at if data.ended_at < ends_at else None
+        return False
+    return data.ended_at < state.unblocked_at + _limit_s(report, data)
 
 
 def _limit_s(report: LockReport, data: ScanData) -> float:

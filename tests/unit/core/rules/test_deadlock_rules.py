@@ -438,6 +438,25 @@ def test_waits_that_time_out_are_a_fact_beside_each_lock_and_no_deadlock(steady,
     assert [first_evidence([it], HolderWaits).lock for it in verdicts] == [b"/l/b", b"/l/a"]
 
 
+@pytest.mark.parametrize(
+    ("tried", "mutual"),
+    [
+        ([{2}, {1}, {1}], [True, True, False]),
+        ([{3}, {1}, {2}], [True, True, True]),
+        ([{2}, {3}, set()], [False, False, False]),
+        ([{1}, {2}, {3}], [False, False, False]),
+    ],
+    ids=["pair", "ring", "chain", "each before it acquired its own"],
+)
+def test_wait_is_mutual_only_if_it_leads_back_to_the_session(tried, mutual):
+    locks = [a_hold(b"/l/%d" % lease, lease) for lease in (1, 2, 3)]
+    queued = dict(zip((lock.lock.id for lock in locks), tried, strict=True))
+
+    waits = analyze_waits(locks, queued, Policy(), window_s=45.0, compared_s=45.0)
+
+    assert [lock.is_wait_mutual for lock in waits.reports] == mutual
+
+
 def test_retries_of_a_third_session_leave_a_deadlock_proven():
     locks = a_hold(b"/l/a", 1, 2), a_hold(b"/l/b", 2, 1)
 

@@ -80,7 +80,7 @@ def test_each_risk_in_a_report_protects_a_leaked_holder():
         "product": (queued(lock=replace(LOCK, has_fixed_kind=True)), "allow allow refuse refuse"),
         "new holder": (replace(queued(), is_successor=True), "refuse refuse allow allow"),
         "waiting": (queued(waits_for=WAIT), "ask refuse refuse refuse"),
-        "grace period": (queued(grace_ends_at=1e10), "allow allow ask skip"),
+        "grace period": (queued(is_in_grace_period=True), "allow allow ask skip"),
         "few keepalives": (queued(replace(LEAKED, has_few_keepalives=True)), OFFERED),
         "no limit": (queued(SUSPECT), OFFERED),
         "within its limit": (queued(SUSPECT, max_hold_s=3600.0), ONLY_BY_FORCE),
@@ -131,7 +131,7 @@ def test_missing_keepalives_of_the_first_holder_do_not_offer_another_reader():
 def test_wait_of_the_first_holder_does_not_protect_another_reader():
     leaked = replace(LEAKED, key=READER.key)
 
-    assert outcomes(queued(leaked, key=READER, waits_for=WAIT, grace_ends_at=1e10)) == ALLOWED
+    assert outcomes(queued(leaked, key=READER, waits_for=WAIT, is_in_grace_period=True)) == ALLOWED
 
 
 def test_lock_without_a_keepalive_is_offered_only_if_it_expires_slowly_and_has_no_limit():

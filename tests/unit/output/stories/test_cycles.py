@@ -232,7 +232,7 @@ def test_deadlock_gets_its_steps_whatever_its_sessions_did_before(incident, is_c
     assert "restart" not in screen
 
 
-def test_mail_in_a_grace_period_says_when_to_look_again(incident, configure):
+def test_mail_in_a_grace_period_has_the_locks_step(incident, configure):
     configure(f'{SCOPE}max_hold = "20m"\n')
     sessions = hold(incident, OTHER_LEAK, LEAK)
     incident.lock(OTHER_LEAK, sessions[LEAK])
@@ -243,8 +243,8 @@ def test_mail_in_a_grace_period_says_when_to_look_again(incident, configure):
 
     mail = mail_later(incident) + mail_later(incident)
 
-    assert re.search(rf"Look again after .*grace period then ends.*lockdoctor show {LEAK}", mail)
-    assert not revoke_steps(mail)
+    assert re.search(rf"If it has leaked.*lockdoctor revoke {LEAK}", mail)
+    assert "Look again" not in mail
 
 
 def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident, monkeypatch):
@@ -264,7 +264,7 @@ def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident, monk
     assert incident.cluster.lease_ids == {sessions[LEAK]}
 
 
-def test_young_cycle_gets_no_step_that_would_leave_a_deadlocks_loser_running(incident, configure):
+def test_young_cycle_leaves_the_write_to_the_prompt(incident, configure):
     configure(f'{SCOPE}suspect_after = "2m"\n')
     sessions = hold(incident, OTHER_LEAK, LEAK)
     mail_later(incident)
@@ -273,7 +273,8 @@ def test_young_cycle_gets_no_step_that_would_leave_a_deadlocks_loser_running(inc
     young, confirmed = mail_later(incident), mail_later(incident)
 
     assert f"{LEAK} is blocking" in young
-    assert not revoke_steps(young)
+    assert len(revoke_steps(young)) == 2
+    assert "--how" not in young
     assert "--how revoke" in revoke_steps(confirmed)[0]
 
 
@@ -317,13 +318,13 @@ def test_mail_says_once_that_a_lock_of_an_accepted_cycle_is_accepted(incident, c
     assert mail_later(incident).count(f"{OTHER_LEAK} is accepted") == 1
 
 
-def test_deadlock_that_a_scan_sees_only_in_part_gets_no_key_only_step(incident):
+def test_deadlock_that_a_scan_sees_only_in_part_leaves_the_write_to_the_prompt(incident):
     queue_for_each_other(incident, hold(incident, LEAK, "/stock/9"))
 
     screen = incident.run("scan /shop/")
 
-    assert not revoke_steps(screen)
-    assert "lockdoctor show /stock/9" in screen
+    assert revoke_steps(screen) == [f"lockdoctor revoke {LEAK}"]
+    assert "Its session is also waiting for /stock/9" in unwrapped(screen)
 
 
 def test_prompt_says_that_a_waiting_holder_would_go_on_without_its_lock(incident):

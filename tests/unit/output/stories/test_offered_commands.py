@@ -78,7 +78,7 @@ def test_family_is_named_if_a_prefix_would_select_other_keys_or_skip_some():
     assert offered(*FAMILY, user_flags=UserFlags(limits=("--kind", "lock"))) == [
         f"{BY_NAME} --kind lock"
     ]
-    assert offered(*FAMILY[:2], retrying) == [BY_NAME]
+    assert offered(*FAMILY[:2], retrying) == ["/l/job/1 /l/job/2", "/l/job/3"]
     assert offered(*FAMILY, notes=(mistyped,)) == ["/l/job/1 /l/job/2"]
 
 
@@ -112,7 +112,7 @@ def test_refused_lock_is_left_out_and_hides_no_other(names):
 
 
 def test_family_whose_worst_lock_must_stay_has_no_command():
-    holds = [replace(FAMILY[0], grace_ends_at=1e10), *FAMILY[1:]]
+    holds = [with_lock(FAMILY[0], seniority=Seniority.LATER), *FAMILY[1:]]
 
     assert release_group(list(map(a_finding, holds)), a_report(*holds)) is None
 

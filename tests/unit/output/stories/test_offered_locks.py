@@ -12,11 +12,12 @@ from lockdoctor.core.evidence.renewals import Unobservable
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Kind, Seniority
+from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.output.messages.next_steps import MAX_STEPS, next_steps
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.situations import Situation, classify_finding
-from lockdoctor.output.messages.steps import finding_steps
+from lockdoctor.output.messages.steps import MAX_OWN_STEPS, finding_steps
 from tests.support.factories.offers import (
     NOT_RENEWED,
     a_hold,
@@ -115,22 +116,42 @@ def test_step_for_all_suspects_has_room_for_each_lock_that_it_asks_about(suspect
     assert commands == ["/l/a", EACH + flag]
 
 
-def test_prefix_is_not_suggested_if_it_would_refuse_every_suspect():
-    polls_a_job = HolderWaits(b"/job", is_attempt=True, limit_s=600.0)
-    holds = [a_waiting_hold(name, polls_a_job) for name in "ab"]
+@pytest.mark.parametrize(
+    "delayed",
+    [
+        a_waiting_hold("a", HolderWaits(b"/l/b"), waiters=1),
+        a_waiting_hold("a", HolderWaits(b"/elsewhere", is_attempt=True), waiters=1),
+        a_leak("a", waits_for=HolderWaits(b"/job", is_attempt=True, limit_s=600.0)),
+        a_leak("a", is_in_grace_period=True),
+    ],
+)
+def test_hold_that_has_waited_gets_its_own_conditional_step_after_the_others(delayed):
+    steps = offers(delayed, a_hold("b"), a_hold("c"))
 
-    assert offered(*holds) == []
-    assert "lockdoctor show /l/a" in [step.command for step in next_steps(a_report(*holds))]
-    assert offered(*holds, a_hold("c")) == [EACH]
+    assert [step[:2] for step in steps] == [
+        (f"If /l/{name} has leaked", f"lockdoctor revoke /l/{name}") for name in "bca"
+    ]
+    assert [step.label for step in offers(delayed)] == ["If it has leaked"]
+
+
+@pytest.mark.parametrize("count", [MAX_OWN_STEPS, MAX_OWN_STEPS + 1])
+def test_many_waiting_holds_share_the_step_that_asks_about_each(count):
+    names = "abcdefghij"[:count]
+    holds = [a_waiting_hold(name, HolderWaits(b"/job", is_attempt=True)) for name in names]
+
+    own = [f"/l/{name}" for name in names]
+    assert sorted(offered(*holds)) == (own if count == MAX_OWN_STEPS else [EACH])
+    assert next_steps(a_report(*holds))[-1].label == "If one is healthy"
+
+
+def test_writer_that_waits_for_a_reader_gets_no_step():
+    assert offered(a_waiting_hold("a", HolderWaits(READERS_PREFIX + b"a"))) == []
 
 
 @pytest.mark.parametrize(
     "excused",
     [
-        a_waiting_hold("a", HolderWaits(b"/l/b"), waiters=1),
-        a_waiting_hold("a", HolderWaits(b"/elsewhere"), waiters=1),
         a_hold("a", BLOCKED, waiters=1, waits_for=HolderWaits(b"/l/b")),
-        a_leak("a", grace_ends_at=1e10),
         a_hold("a", waiters=1, max_hold_s=600.0),
         a_hold("leader", waiters=1),
     ],
@@ -142,7 +163,7 @@ def test_only_suspect_without_an_excuse_is_named(excused):
 
 
 def test_holds_that_all_have_an_excuse_are_not_offered():
-    assert offered(a_leak("a", grace_ends_at=1e10), a_hold("leader", waiters=1)) == []
+    assert offered(a_hold("a", waiters=1, max_hold_s=600.0), a_hold("leader", waiters=1)) == []
 
 
 def test_finding_without_a_lock_hides_no_leak():
@@ -180,7 +201,7 @@ def test_cycle_without_a_session_to_end_gets_a_restart_beside_the_other_cycles_c
     assert [step.label for step in steps if "restart" in step.text] == ["For a deadlock of /l/x"]
 
 
-def test_weakest_offer_is_cut_from_a_long_list_of_steps():
+def test_no_offer_is_cut_from_a_long_list_of_steps():
     holds = (
         a_leak("a"),
         a_hold("b", SUSPECT, RETURNED),
@@ -189,8 +210,7 @@ def test_weakest_offer_is_cut_from_a_long_list_of_steps():
         a_hold("e", SUSPECT, code_lead()),
     )
 
-    assert len(next_steps(a_report(*holds))) == MAX_STEPS
-    assert offered(*holds) == ["/l/a", "/l/b", "/l/d"]
+    assert offered(*holds) == ["/l/a", "/l/b", "/l/d", EACH]
 
 
 @pytest.mark.parametrize(
@@ -211,7 +231,7 @@ def test_offer_shows_the_most_important_caution(hold, note):
         (a_hold("a"), a_leak("b"), "If it has leaked", "/l/a"),
         (a_hold("a", waiters=1), a_hold("b", waiters=1), "If it has leaked", "/l/a"),
         (
-            a_leak("a", HolderWaits(b"/x", is_attempt=True, limit_s=60.0)),
+            a_leak("a", waits_for=HolderWaits(b"/x", is_attempt=True, limit_s=60.0)),
             a_leak("b"),
             "If it has leaked",
             "/l/a",
@@ -226,8 +246,8 @@ def test_offer_shows_the_most_important_caution(hold, note):
         (a_leak("a"), a_hold("b", waiters=1), "Free the lock", "/l/a"),
         (a_hold("a"), a_hold("b"), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free the lock", "/l/a"),
-        (a_leak("a"), a_leak("b", HolderWaits(b"/x")), "Free the lock", "/l/a"),
-        (a_hold("a"), a_hold("b", grace_ends_at=1e10), "If it has leaked", "/l/a"),
+        (a_leak("a"), a_leak("b", waits_for=HolderWaits(b"/x")), "Free the lock", "/l/a"),
+        (a_hold("a"), a_hold("b", is_in_grace_period=True), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("leader"), "Free the lock", "/l/a"),
         (a_leak("a"), with_lock(a_leak("b"), foreign_holder=True), "Free the lock", "/l/a"),
         (
@@ -245,7 +265,7 @@ def test_lock_is_freed_with_only_the_proven_leaks_of_its_session(first, second, 
 
 
 def test_hold_in_its_grace_period_is_not_freed_by_the_prefix_of_its_session():
-    holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", grace_ends_at=1e10)]
+    holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", is_in_grace_period=True)]
 
     _, command = own_offer(*(on_one_session(hold) for hold in holds))
 
@@ -282,15 +302,15 @@ UNRENEWED = never_renewed(a_stopped_hold("a", BLOCKED, waiters=1))
         (a_long_ttl_hold(VerdictKind.EXPIRING), None),
         (a_stopped_hold("a", VerdictKind.UNDETERMINED), None),
         (with_lock(a_stopped_hold("a"), kind=Kind.REGISTRATION), None),
-        (a_stopped_hold("a", grace_ends_at=1e10), None),
+        (a_stopped_hold("a", is_in_grace_period=True), STOPPED),
         (a_stopped_hold("a", BLOCKED, waiters=1), STOPPED),
         (with_verdict(a_stopped_hold("a", BLOCKED), reason=MovesByExpiry(3, 45.0)), STOPPED),
         (a_hold("a", BLOCKED, waiters=1), None),
         (a_long_ttl_hold(VerdictKind.LONG_TTL), None),
         (never_renewed(a_long_ttl_hold(BLOCKED)), GONE),
         (UNRENEWED, GONE),
-        (replace(UNRENEWED, waits_for=HolderWaits(b"/x", is_attempt=True)), None),
-        (replace(UNRENEWED, grace_ends_at=1e10), None),
+        (replace(UNRENEWED, waits_for=HolderWaits(b"/x", is_attempt=True)), GONE),
+        (replace(UNRENEWED, is_in_grace_period=True), GONE),
         (with_lock(UNRENEWED, seniority=Seniority.LATER), None),
     ],
 )

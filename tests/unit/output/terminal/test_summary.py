@@ -11,7 +11,7 @@ from lockdoctor.cli import main
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.evidence.holds import EarlierHolds, KeptOut
 from lockdoctor.core.evidence.processes import KeptAliveFrom
-from lockdoctor.core.evidence.queue import GaveUp, HolderWaits
+from lockdoctor.core.evidence.queue import GaveUp
 from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.model.verdict import Severity, UndeterminedReason, VerdictKind
@@ -235,7 +235,8 @@ def test_steps_do_not_depend_on_the_lock_name(names):
 
     for step in next_steps(report):
         assert step.is_revoke == step.command.startswith("lockdoctor revoke ")
-    assert sum(step.is_revoke for step in next_steps(report)) == 2 * len(names)
+    # Each lock of the cycle has two commands, and the lock behind them has one.
+    assert sum(step.is_revoke for step in next_steps(report)) == 2 * len(names) + 1
 
 
 def test_find_the_holder_is_omitted_when_the_holder_is_known():
@@ -245,11 +246,6 @@ def test_find_the_holder_is_omitted_when_the_holder_is_known():
     assert "Find the holder" in [step.label for step in next_steps(suspect())]
     assert "Find the holder" not in [step.label for step in next_steps(suspect(address))]
     assert [step.label for step in next_steps(suspect(code))] == ["Free the lock"]
-
-
-def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
-    assert any(step.is_revoke for step in next_steps(suspect()))
-    assert not any(step.is_revoke for step in next_steps(suspect(HolderWaits(b"/other"))))
 
 
 def test_long_blocked_queue_ends_with_init_for_the_active_config_file():

@@ -410,7 +410,7 @@ def test_worker_behind_a_hold_with_a_longer_limit_is_only_possibly_leaked(
     (step,) = (step for step in revoke_steps(screen) if "/pay/orders" in step)
     assert "/pay/leak" not in step
     assert "has leaked" in screen.partition(step)[0].rpartition("lockdoctor")[2]
-    assert "lockdoctor show /stock/eu" in screen
+    assert "has also queued for /stock/eu" in " ".join(screen.split())
 
 
 @pytest.mark.parametrize("command", [SCRIPT, TREAT])

@@ -40,7 +40,7 @@ def test_worker_that_retries_a_leaked_lock_keeps_its_own(incident, timeout_s, pa
     retry(incident, "/l/stock", worker, timeout_s=timeout_s, pause_s=pause_s)
     incident.cluster.clock.advance(6)
 
-    (step,) = revoke_steps(incident.run("scan /l/ --max-hold 10s"))
+    step, _ = revoke_steps(incident.run("scan /l/ --max-hold 10s"))
     incident.run("revoke --prefix /l/ --max-hold 10s --yes --how release --no-history")
 
     assert step == "lockdoctor revoke /l/stock --max-hold 10s"
@@ -82,25 +82,16 @@ def test_victim_among_many_equal_leaks_keeps_its_lock(incident):
     assert keys_of(incident) == {f"/l/orders/20/{holders[10]:x}"}
 
 
-def test_step_that_inspects_the_awaited_lock_keeps_the_limit(incident):
-    incident.lock("/l/stock")
-    worker = incident.lock("/l/orders")
-    incident.lock("/l/orders")
-    incident.lock("/l/stock", worker)
-
-    screen = incident.run("show /l/orders --max-hold 1h")
-
-    assert "lockdoctor show /l/stock --max-hold 1h" in screen
-
-
-def test_step_of_a_check_without_limits_spares_the_worker(incident):
+def test_steps_of_a_check_without_limits_put_the_worker_last(incident):
     incident.lock("/l/stock")
     retry(incident, "/l/stock", incident.lock("/l/orders"))
     incident.lock("/l/orders")
     incident.run("check /l/")
     incident.cluster.clock.advance(660)
 
-    assert revoke_steps(incident.run("check /l/ -o table")) == ["lockdoctor revoke /l/stock"]
+    steps = revoke_steps(incident.run("check /l/ -o table"))
+
+    assert steps == ["lockdoctor revoke /l/stock", "lockdoctor revoke /l/orders"]
 
 
 def test_attempt_that_only_the_history_knows_protects_except_by_name(incident):

@@ -224,7 +224,7 @@ def test_plan_does_not_suggest_yes_for_a_suspect_in_its_period(incident):
 
 
 @pytest.mark.parametrize("command", ["scan", "scan --all", "show /v/orders", "check --changes"])
-def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
+def test_report_keeps_the_status_and_makes_its_step_conditional(incident, command):
     unblock_worker(incident)
     incident.lock("/v/orders")
 
@@ -232,23 +232,22 @@ def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
 
     assert "leaked" in screen.replace("has leaked", "")
     assert "may be finishing" in unwrapped(screen)
-    assert revoke_steps(screen) == []
+    assert re.search("If it has leaked.*lockdoctor revoke /v/orders", screen)
     incident.cluster.clock.advance(LIMIT_S)
-    assert revoke_steps(incident.run("scan"))
+    assert "If it has leaked" not in incident.run("scan")
 
 
 @pytest.mark.parametrize("flags", ["", "--source ."])
-def test_report_with_several_findings_suggests_only_the_other_leak(incident, flags):
+def test_report_with_several_findings_lists_the_other_leak_first(incident, flags):
     Path("main.go").write_text("package main\n")
     incident.lock("/v/mail")
     unblock_worker(incident)
 
     screen = incident.run(f"scan {flags} --html report.html")
 
-    page = Path("report.html").read_text()
-    steps = re.findall(r'lockdoctor revoke[^"<\n]*', screen + page)
-    assert steps
-    assert all("/v/mail" in step and "/v/orders" not in step for step in steps)
+    page = re.sub("<[^>]*>", "", Path("report.html").read_text())
+    assert revoke_steps(screen) == ["lockdoctor revoke /v/mail", "lockdoctor revoke /v/orders"]
+    assert "lockdoctor revoke /v/orders" in page
 
 
 @pytest.mark.parametrize("position", [0, 3])
@@ -264,9 +263,9 @@ def test_command_for_a_family_omits_the_hold_in_its_period(incident, position):
 
     steps = revoke_steps(incident.run("scan"))
 
-    assert steps
-    for step in steps:
-        assert names[position] not in incident.run(f"{step} --dry-run")
+    family, own = steps
+    assert own == f"lockdoctor revoke {names[position]}"
+    assert names[position] not in incident.run(f"{family} --dry-run")
 
 
 SHORT_LIMIT_S = 40

@@ -164,7 +164,7 @@ def test_job_within_its_limit_is_not_counted_as_orphaned(limit_s, orphan_count):
     assert ("1 lock is within its limit so far" in screen) is (orphan_count == 2)
 
 
-def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(incident):
+def test_stuck_hold_has_its_own_step_while_it_waits_and_in_its_grace_period(incident):
     worker = incident.lock("/v/1")
     for name in ("/v/2", "/v/3", "/v/4", "/v/1", "/v/1"):
         incident.lock(name)
@@ -177,9 +177,10 @@ def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(in
     incident.cluster.revoke(leaked)
     resumed = incident.run("scan /v/ --max-hold 2m")
 
-    assert revoke_steps(stuck) == ["lockdoctor revoke /v/stock /v/2 /v/3 /v/4 --max-hold 2m"]
-    assert "May be stuck behind /v/stock: /v/1" in unwrapped(stuck)
-    assert revoke_steps(resumed) == ["lockdoctor revoke /v/2 /v/3 /v/4 --max-hold 2m"]
+    own = "lockdoctor revoke /v/1 --max-hold 2m"
+    assert revoke_steps(stuck) == ["lockdoctor revoke /v/stock /v/2 /v/3 /v/4 --max-hold 2m", own]
+    assert "Its session is also waiting for /v/stock: /v/1" in unwrapped(stuck)
+    assert revoke_steps(resumed) == ["lockdoctor revoke /v/2 /v/3 /v/4 --max-hold 2m", own]
     assert "may be finishing: /v/1" in unwrapped(resumed)
 
 
