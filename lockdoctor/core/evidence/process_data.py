@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -62,6 +62,18 @@ class Goroutine(NamedTuple):
     wait: Wait = Wait()
     parent_number: int | None = None
     """The ID of the goroutine that ran that statement."""
+
+
+class LockWaiters(NamedTuple):
+    """The goroutines that wait in Mutex.Lock with the same stack."""
+
+    frames: tuple[Frame, ...]
+    """Their calls in the application's code, innermost first."""
+    goroutines: int
+    numbers: frozenset[int]
+    """Their IDs, if the dump has any."""
+    wait: Wait
+    """The longest wait among them."""
 
 
 class CallSite(NamedTuple):
@@ -181,6 +193,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """The frames in the application's own code that are in a call or blocked."""
     working: Mapping[int, Goroutine] = {}
     """The goroutines that may be working under a lock, by ID. Needs a debug=2 dump."""
+    in_lock: Sequence[LockWaiters] = ()
 
     @property
     def waiting(self) -> int:

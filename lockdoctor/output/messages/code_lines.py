@@ -47,6 +47,7 @@ from lockdoctor.output.messages.clients import (
     list_evidence,
     merge_clients,
 )
+from lockdoctor.output.messages.cycle_stacks import describe_lock_waits
 from lockdoctor.output.messages.findings import underlying_leak
 
 CODE, STACK, FIX = "Code", "Stack", "Fix"
@@ -62,7 +63,7 @@ _CODE_ANSWER_TYPES = frozenset(get_args(_CodeAnswer))
 def may_have_code(report: Report) -> bool:
     """Return False if no lock can have a Code line, as in a run without --source or a process."""
     types = {*_CODE_ANSWER_TYPES, OpenerParked, OpenerEnded}
-    has_input = bool(report.local_processes or report.lock_code)
+    has_input = bool(report.local_processes or report.lock_code or report.processes)
     return has_input or not types.isdisjoint(report.evidence_types)
 
 
@@ -80,7 +81,12 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     if finding.verdict.kind is VerdictKind.LOST_LOCK:  # "a hang keeps the lock" would be false
         listed = listed.with_places(replace(place, is_deferred=False) for place in listed.places)
     restart = _describe_restart(finding, report) if listed.fix and not is_brief else ""
-    return list_lines(listed, root, restart) or list(_creator_lines(finding))
+    waits = list(describe_lock_waits(finding.lock, listed.places, report)) if finding.lock else []
+    if waits:  # a creator that is in Lock would be listed twice
+        stacks = (it for it in listed.stacks if it.basis is StackBasis.FUNCTION)
+        listed = replace(listed, stacks=tuple(stacks))
+    lines = list_lines(listed, root, restart) or list(_creator_lines(finding))
+    return [*lines, *(HolderLine(STACK, text) for text in waits)]
 
 
 def find_code_list(finding: Finding, report: Report) -> CodeList:

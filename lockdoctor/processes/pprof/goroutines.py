@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import islice
@@ -16,6 +16,7 @@ from lockdoctor.core.evidence.process_data import (
     Frame,
     Goroutine,
     GoroutineCounts,
+    LockWaiters,
     Wait,
 )
 from lockdoctor.core.locks.leases import LeaseId
@@ -139,12 +140,14 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
     opened_by: dict[LeaseId, int] = {}
     lease_origins: dict[LeaseId, tuple[Frame, ...]] = {}
     waiting_frames: set[Frame] = set()
+    by_role: dict[str, list[Stack]] = defaultdict(list)
     words: set[int] = set()
     oldest_keepalive_s: int | None = None
     for stack in stacks:
         counts["all"] += stack.count
         role = _classify_stack(stack.frames)
         counts[role] += stack.count
+        by_role[role].append(stack)
         if stack.number is not None:
             stacks_by_number[stack.number] = stack
         if role in _CALL_BY_WAITER_ROLE and (own := _application_frames(stack.frames, limit=1)):
@@ -190,6 +193,24 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         origins=lease_origins,
         waiting_frames=frozenset(waiting_frames),
         working=dict(_list_working(stacks_by_number)),
+        in_lock=_group_lock_waiters(by_role["lock-waiter"]),
+    )
+
+
+def _group_lock_waiters(stacks: Iterable[Stack]) -> tuple[LockWaiters, ...]:
+    """Group the goroutines that wait in Lock by their calls in the application's code."""
+    by_frames: dict[tuple[Frame, ...], list[Stack]] = defaultdict(list)
+    for stack in stacks:
+        by_frames[_application_frames(stack.frames)].append(stack)
+    return tuple(
+        LockWaiters(
+            frames,
+            goroutines=sum(stack.count for stack in group),
+            numbers=frozenset(stack.number for stack in group if stack.number is not None),
+            wait=max((stack.wait for stack in group), key=lambda wait: wait.at_least_s),
+        )
+        for frames, group in by_frames.items()
+        if frames
     )
 
 

@@ -1,0 +1,77 @@
+"""
+The Stack lines of a lock in a cycle: where its holder's process waits in Lock.
+
+That tells the two diagnoses apart. A deadlocked job waits inside the code that holds this lock.
+Beside a leak or a long job, only unrelated requests wait.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from heapq import nlargest
+
+from lockdoctor.core.evidence.code import CodePlace
+from lockdoctor.core.evidence.process_data import Frame, LockWaiters
+from lockdoctor.core.formatting import count, lower_bound
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.core.report.code_list import MAX_STACK_FRAMES, ListedPlace
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+
+MAX_WAITING_STACKS = 3
+
+HOW_TO_READ = "In a deadlock, the code that holds this lock is on such a stack."
+
+_QUALIFIERS = re.compile(r"^(?:.*/)?[^.]+\.(?:\(.*?\)\.)?")
+"""A function's import path, package and receiver, as in `acme/jobs.(*Queue).Take`."""
+
+
+def describe_lock_waits(
+    lock: LockReport, places: Sequence[ListedPlace], report: Report
+) -> Iterator[str]:
+    """
+    Yield a text for each stack that waits in Lock, the longest wait first.
+
+    Args:
+        places: The lock's places in --source, if any.
+    """
+    if lock.verdict.kind not in DEADLOCK_VERDICTS or lock.lock.holder is None:
+        return
+    lease_id = lock.lock.holder.lease_id
+    dumps = [dump.counts for dump in report.processes if lease_id in dump.counts.argument_values]
+    if not dumps:
+        return
+    # Both jobs of a deadlock can run in one process, so narrow its stacks down to this lock's.
+    waiting, creator = dumps[-1].in_lock, dumps[-1].opened_by.get(lease_id)
+    waiting = [it for it in waiting if _is_under_lock(it, places)] or waiting
+    waiting = [it for it in waiting if creator in it.numbers] or waiting
+    shown = nlargest(MAX_WAITING_STACKS, waiting, key=lambda it: it.wait.at_least_s)
+    for waiters in shown:
+        remarks = [_describe_wait(waiters)]
+        if waiters is shown[-1]:
+            hidden = len(waiting) - len(shown)
+            remarks += [f"{count(hidden, 'more stack')}."] if hidden else []
+            remarks.append(HOW_TO_READ)
+        stack = " < ".join(map(_format_frame, waiters.frames[:MAX_STACK_FRAMES]))
+        yield f"{stack}\n{' '.join(remarks)}"
+
+
+def _is_under_lock(waiters: LockWaiters, places: Sequence[ListedPlace]) -> bool:
+    return any(
+        frame.line in place.held_lines and frame.file == place.file.rpartition("/")[2]
+        for frame in waiters.frames
+        for place in places
+    )
+
+
+def _describe_wait(waiters: LockWaiters) -> str:
+    text = f"{count(waiters.goroutines, 'goroutine waits', 'goroutines wait')} in Lock there"
+    if not waiters.wait.at_least_s:
+        return f"{text}."
+    which = " one" if waiters.goroutines > 1 else ""
+    return f"{text},{which} for {lower_bound(waiters.wait.at_least_s)}."
+
+
+def _format_frame(frame: Frame) -> str:
+    return CodePlace(frame.file, frame.line, _QUALIFIERS.sub("", frame.function)).describe()
