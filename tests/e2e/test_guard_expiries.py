@@ -73,7 +73,7 @@ def test_go_suite_that_outlasts_its_leak_fails_until_the_leak_is_fixed(
         (pytest.fail if os.environ.get("CI") else pytest.skip)("go is not in PATH")
     story = Path(shutil.copytree(CLIENTS / "story", tmp_path / "story"))
     suite = ["go", "test", "-C", str(story), "-trimpath", "-count=1", "-vet=off", "./..."]
-    args = ["guard", "--start-etcd", "--fail-on-expiry", "--source", str(story), "-o", "json"]
+    args = ["guard", "--start-etcd", "--source", str(story), "-o", "json"]
 
     assert main([*args, "--", *suite]) == 1
     document = parse(capfd.readouterr().out)
@@ -99,25 +99,24 @@ def python_suite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 def test_python_suite_fails_for_its_leak_but_not_for_its_releases(
     python_suite: list[str], capfd: pytest.CaptureFixture[str]
 ) -> None:
-    args = ["guard", "--start-etcd", "--fail-on-expiry", "-o", "json", *python_suite]
+    args = ["guard", "--start-etcd", "-o", "json", *python_suite]
 
     assert main([*args, "leaky"]) == 1
     assert names(parse(capfd.readouterr().out)["leftovers"]) == ["/locks/orders"]
     assert main([*args, "fixed"]) == 0
 
 
-def test_expired_lock_reaches_the_baseline_and_junit_only_with_the_flag(
+def test_expired_lock_reaches_the_baseline_and_junit_unless_turned_off(
     python_suite: list[str], capfd: pytest.CaptureFixture[str]
 ) -> None:
     args = ["guard", "--start-etcd", "-o", "json", "--junit", "guard.xml", "--baseline", "known"]
 
-    assert main([*args, "--write-baseline", *python_suite, "leaky"]) == 0
+    assert main([*args, "--no-fail-on-expiry", "--write-baseline", *python_suite, "leaky"]) == 0
     document = parse(capfd.readouterr().out)
     assert (document["leftovers"], names(document["expired_locks"])) == ([], ["/locks/orders"])
     assert "orders" not in Path("known").read_text()
     assert "expire" not in Path("guard.xml").read_text()
 
-    args.append("--fail-on-expiry")
     assert main([*args, *python_suite, "leaky"]) == 1
     assert "expired lock /locks/orders" in Path("guard.xml").read_text()
     assert main([*args, "--write-baseline", *python_suite, "leaky"]) == 0
@@ -135,7 +134,7 @@ def server(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServer]:
 @contextmanager
 def guarding(server: EtcdServer, address: str, *flags: str) -> Iterator[subprocess.Popen[str]]:
     """Start `guard` on a command that runs until its input ends, and wait for guard's watch."""
-    args = ["guard", "--endpoints", address, "--prefix", "/suite/", "--fail-on-expiry", *flags]
+    args = ["guard", "--endpoints", address, "--prefix", "/suite/", *flags]
     with subprocess.Popen(
         [sys.executable, "-m", "lockdoctor", *args, "-o", "json", "--", "cat"],
         stdin=subprocess.PIPE,

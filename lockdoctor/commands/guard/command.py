@@ -6,9 +6,9 @@ from lockdoctor.commands.guard.options import GuardFlags
 
 EXAMPLES = """\b
 Examples:
-  lockdoctor guard --start-etcd --fail-on-expiry -- go test -count=1 ./...
-  lockdoctor guard --prefix /my-lock/ --fail-on-expiry -- pytest
-  lockdoctor guard --start-etcd --fail-on-expiry --junit guard.xml -- pytest
+  lockdoctor guard --start-etcd -- go test -count=1 ./...
+  lockdoctor guard --prefix /my-lock/ -- pytest
+  lockdoctor guard --start-etcd --junit guard.xml -- pytest
   lockdoctor guard --start-etcd --baseline known --write-baseline -- pytest
 
 \b
@@ -23,7 +23,7 @@ def guard(flags: GuardFlags) -> int:
 
     Compares the keys under the prefixes before and after the command, then samples
     each leftover for a third of its TTL to see whether it is still kept alive.
-    Also lists the locks that expired without a release while the command ran.
+    A lock that expires without a release while the command runs also counts.
     Processes that the command left running are not stopped. The report goes to
     stderr; with -o json it goes to stdout, and the command's output to stderr.
     See docs/guides/guard.md for CI examples.

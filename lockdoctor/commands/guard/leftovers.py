@@ -223,7 +223,7 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     may_have_missed_sessions: bool = False
     """Whether that gap matters: on a shared etcd, only its writes show whose a session is."""
     expired: tuple[Leftover, ...] = ()
-    """The locks that expired without a release. --fail-on-expiry moves them to `leftovers`."""
+    """The locks that expired without a release. By default, they are moved to `leftovers`."""
     expired_unknown_keys: tuple[bytes, ...] = ()
     """The keys of unknown kind that expired. They may be locks, or data with a TTL."""
     may_have_missed_expiries: bool = False

@@ -24,7 +24,9 @@ class GuardFlags(PrefixFlags, SamplingFlags, CodeFlags, ConnectionFlags):
         False,
     )
     fail_on_expiry: bool = option(
-        "--fail-on-expiry", "Count locks that expire without a release as leftovers.", False
+        "--fail-on-expiry/--no-fail-on-expiry",
+        "Fail on locks that expire (default: yes).",
+        True,
     )
     baseline: Path | None = option("--baseline FILE", "Accept the leftovers listed in FILE.")
     write_baseline: bool = option(

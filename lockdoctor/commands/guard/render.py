@@ -109,8 +109,6 @@ def format_details(report: GuardReport) -> Iterator[str]:
         yield "A running keepalive means that the client process has outlived the command."
     if False in keepalive_states and not report.suspect_code:
         yield "A stopped keepalive usually means a missing Unlock or Close."
-    if report.expired:
-        yield "To count expired locks as leftovers, add --fail-on-expiry."
     if any(leftover.has_expired for leftover in report.leftovers):
         yield (
             "If a test lets a lock expire on purpose, accept it with --baseline FILE."

@@ -90,7 +90,7 @@ def guard(shell: Shell) -> None:
         lease = shell.cluster.grant(5)
         shell.cluster.put(f"/suite/orders/{lease:x}".encode(), lease_id=lease)
 
-    for flags in ("", "-o json ", "--fail-on-expiry --junit guard.xml "):
+    for flags in ("--no-fail-on-expiry ", "--no-fail-on-expiry -o json ", "--junit guard.xml "):
         shell.cluster.at(shell.clock.now() + 1.5, leak)
         _run_guard(shell, "expired", f"lockdoctor guard --prefix /suite/ {flags}-- true", lasts_s=9)
     shell.show("expired", "guard.xml")
@@ -104,7 +104,7 @@ def guard(shell: Shell) -> None:
 
     for count in (1, 5):
         shell.cluster.at(shell.clock.now() + 1.5, partial(leak_plain_keys, count))
-        line = "lockdoctor guard --prefix /suite/ --fail-on-expiry -- true"
+        line = "lockdoctor guard --prefix /suite/ -- true"
         _run_guard(shell, "expired", line, lasts_s=9)
 
 
