@@ -20,10 +20,11 @@ import grpc.aio
 from google.protobuf.unknown_fields import UnknownFieldSet
 from msgspec import Struct
 
+from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.alarms import ClusterAlarm, sort_alarms
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.errors import AccessDeniedError, ClusterError, ClusterUnreachableError
-from lockdoctor.etcd.connection.auth import request_metadata
+from lockdoctor.etcd.connection.auth import LEADER_REQUIRED, request_metadata
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, diagnose_endpoint
 from lockdoctor.etcd.connection.errors import (
     is_connection_refused,
@@ -193,9 +194,17 @@ async def no_member_error(
         f"{reply.member.endpoint.display_name}: {reason}" for reply, reason in pairs
     )
     if NO_LEADER in reasons:
+        # A member cannot tell whether its peers are down, or have a leader without it.
+        others = await _list_other_endpoints(replies, replies[reasons.index(NO_LEADER)], token)
+        advice = "restart the members that are down, or restore the network between them."
+        if others:
+            flag = f"`--endpoints {safe(shlex.quote(','.join(others)))}`"
+            advice = f"try the other members with {flag}. If they have no leader either, {advice}"
+        elif others is None:
+            advice = f"try the other members' endpoints. If they have no leader either, {advice}"
         return ClusterUnreachableError(
-            f"The etcd cluster has no quorum: {details}. Restart the members that are down, or"
-            " restore the network between them."
+            f"Cannot read etcd: {details}. Such a member is cut off from its peers, or too many of"
+            f" them are down. {advice[0].upper()}{advice[1:]}"
         )
     remedy = "Check etcd's health, the network, and the address."
     if settings.identity.cluster_id:  # it responded earlier, so the endpoints are right
@@ -208,6 +217,33 @@ async def no_member_error(
             "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"
         )
     return ClusterUnreachableError(f"Cannot reach etcd: {details}. {remedy}")
+
+
+async def _list_other_endpoints(
+    replies: Sequence[StatusReply | UnreachableMember],
+    leaderless: StatusReply | UnreachableMember,
+    token: str | None,
+) -> list[str] | None:
+    """Return a client URL of each member that was not tried; None if they cannot be listed."""
+    member = leaderless.member
+    try:
+        # A member answers this from its own state, but only if the request requires no leader.
+        listed = await member.cluster.MemberList(
+            rpc.MemberListRequest(),
+            timeout=member.dial_timeout_s,
+            metadata=[item for item in request_metadata(token) if item != LEADER_REQUIRED],
+        )
+    except grpc.aio.AioRpcError:
+        return None
+    peers = [peer for peer in listed.members if peer.ID]  # the gRPC proxy lists only itself
+    tried = {reply.member.endpoint.address for reply in replies}
+    others = [
+        peer.clientURLs[0]
+        for peer in peers
+        if peer.clientURLs and peer.ID != listed.header.member_id
+        if tried.isdisjoint(url.partition("://")[2] for url in peer.clientURLs)
+    ]
+    return others if peers else None
 
 
 async def status_or_reason(
