@@ -127,7 +127,8 @@ class Cluster(Protocol):
         Yield the changes to a prefix's keys in revision order, until closed.
 
         After a disconnect, the watch resumes from the last revision seen. If a compaction makes
-        that impossible, it yields a WatchGap and continues.
+        that impossible, it yields a WatchGap and continues. With a login through etcd's gRPC proxy,
+        it yields only a WatchGap, and ends.
         """
 
     def read_leases(

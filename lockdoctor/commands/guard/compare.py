@@ -15,6 +15,7 @@ from lockdoctor.commands.guard.leftovers import (
     TTL_ROUNDING_S,
     GuardReport,
     Leftover,
+    LeftoverKind,
     ReplayGap,
     Snapshot,
     find_leftover_keys,
@@ -22,9 +23,16 @@ from lockdoctor.commands.guard.leftovers import (
     find_new_leases,
     leftover_sort_key,
 )
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.core.inference.ttl_resets import Traces
-from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
+from lockdoctor.core.inference.watch_events import (
+    KeyDeleted,
+    KeyPut,
+    WatchEvent,
+    WatchGap,
+    WatchProgress,
+)
 from lockdoctor.core.interfaces import Clock, Cluster, Progress, ScanProgress
 from lockdoctor.core.locks.grouping import group_into_locks, queue_of_key
 from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, LeaseId, LeaseSample, Sample
@@ -69,13 +77,36 @@ class GuardRequest(Struct, frozen=True, kw_only=True):
     """Whether no other client uses this etcd, so that every new lease is the command's."""
 
 
+@dataclass
+class Writes:
+    """What was written under the guarded prefixes while the command ran."""
+
+    gap: ReplayGap | None = None
+    """Why some writes may be missing here."""
+    has_written: bool = False
+    """Whether any key was seen to be written."""
+    leases: set[LeaseId] = field(default_factory=set)
+    """The leases of all keys that were written."""
+    never_revoked: set[LeaseId] = field(default_factory=set)
+    """The leases of clients that release a lock without revoking its lease. These are not leaks."""
+
+    def add(self, event: KeyPut | KeyDeleted, policy: Policy) -> None:
+        """Record one write."""
+        self.has_written = True
+        if isinstance(event, KeyPut) and event.key.has_lease:
+            self.leases.add(event.key.lease_id)
+            recipe = queue_of_key(event.key, policy.recipes).recipe
+            if recipe in NEVER_REVOKING_RECIPES and event.key.value:
+                self.never_revoked.add(event.key.lease_id)
+
+
 async def take_snapshot(cluster: Cluster, request: GuardRequest) -> Snapshot:
     """Read the locks under the guarded prefixes, and the cluster's lease list if permitted."""
     status = await cluster.status()
     try:
         lease_ids = (await cluster.leases()).lease_ids
     except AccessDeniedError:
-        lease_ids = frozenset()
+        lease_ids = None
     keys_by_prefix = [(prefix, await cluster.keys(prefix)) for prefix in request.prefixes]
     return Snapshot(
         cluster_id=status.cluster_id,
@@ -86,7 +117,8 @@ async def take_snapshot(cluster: Cluster, request: GuardRequest) -> Snapshot:
             for prefix, keys in keys_by_prefix
             for lock in group_into_locks(keys.keys, prefix, request.policy)
         ),
-        leases=lease_ids,
+        leases=lease_ids or frozenset(),
+        may_list_leases=lease_ids is not None,
     )
 
 
@@ -95,6 +127,7 @@ async def find_leftovers(
     clock: Clock,
     request: GuardRequest,
     before: Snapshot,
+    writes: Writes,
     progress: Progress | None,
     sources: Sequence[ProcessSource] = (),
 ) -> GuardReport:
@@ -105,19 +138,25 @@ async def find_leftovers(
     send a keepalive, which shows whether the client is still running.
 
     Args:
+        writes: What was seen while the command ran, which a later compaction cannot hide. The
+            replay adds to it.
         sources: The processes that may have created the sessions. They are read once, at the end.
     """
     after = await _retake_snapshot(cluster, request, before)
-    writes = await _replay_writes(cluster, clock, request, before, after)
+    await _Replay(cluster, clock, request, writes).run(before, after)
     sampler = _LeaseSampler(cluster, clock, before, after)
     new_leases = find_new_leases(before, after, writes.leases) - writes.never_revoked
     # Take the first sample of the new leases, and of old leases that now have a key.
     await sampler.sample(new_leases | (after.used_leases - before.used_leases))
     # On a shared etcd, a new lease is the command's only if a guarded key was written with it.
     own_leases = new_leases if request.is_exclusive else new_leases & writes.leases
+    unattributed = {session.lease_id for session in sampler.sessions(new_leases - own_leases)}
+    is_doubted = bool(writes.gap) or await _is_grpc_proxy(cluster)
+    # If writes may be missing, any of them may be the command's, and gets the same time to close.
+    followed = own_leases | unattributed if is_doubted else own_leases
     started_at, wait_s = clock.now(), FIRST_PAUSE_S
     abandoned: dict[Hold | LeaseId, Leftover] = {}
-    while maybe_alive := _set_aside_abandoned(sampler.leftovers(own_leases), abandoned):
+    while maybe_alive := _set_aside_abandoned(sampler.leftovers(followed), abandoned):
         period_s = max(leftover.keepalive_period_s for leftover in maybe_alive)
         ends_at = started_at + min(request.window_s, period_s + TTL_ROUNDING_S)
         now = clock.now()
@@ -128,23 +167,43 @@ async def find_leftovers(
             progress.update(ScanProgress(elapsed_s=now - started_at, total_s=ends_at - started_at))
         await clock.sleep(min(wait_s, ends_at - now))
         wait_s = min(2 * wait_s, MAX_PAUSE_S)
-        await sampler.resample(await _retake_snapshot(cluster, request, before), own_leases)
+        await sampler.resample(await _retake_snapshot(cluster, request, before), followed)
     processes = ProcessData.merge([await source.poll(is_last=True) for source in sources])
-    leftovers = abandoned | {
-        leftover.identity: leftover for leftover in sampler.leftovers(own_leases)
-    }
+    found = abandoned | {leftover.identity: leftover for leftover in sampler.leftovers(followed)}
+    leftovers = [
+        leftover
+        for leftover in found.values()
+        if leftover.kind is not LeftoverKind.SESSION or leftover.lease_id in own_leases
+    ]
+    unattributed_count = len(found) - len(leftovers) if is_doubted else len(unattributed)
+    # A user who may not list the leases finds a session only through the replay.
+    may_have_missed = is_doubted and bool(unattributed_count or not after.may_list_leases)
+    gap = writes.gap or (ReplayGap.PROXIED if may_have_missed else None)
     return GuardReport(
         prefixes=request.prefixes,
-        leftovers=tuple(sorted(leftovers.values(), key=leftover_sort_key)),
+        leftovers=tuple(sorted(leftovers, key=leftover_sort_key)),
         watched_s=clock.now() - started_at,
         # A gap may hide writes, so "none" becomes "unknown".
-        has_written=None if writes.gap and not writes.has_written else writes.has_written,
-        replay_gap=writes.gap,
-        may_have_missed_sessions=writes.gap is not None and not request.is_exclusive,
-        unattributed_count=len(list(sampler.sessions(new_leases - own_leases))),
+        has_written=None if gap and not writes.has_written else writes.has_written,
+        replay_gap=gap,
+        may_have_missed_sessions=may_have_missed,
+        unattributed_count=unattributed_count,
         creators=find_creators(processes),
         coverage_gaps=processes.coverage_gaps,
     )
+
+
+async def _is_grpc_proxy(cluster: Cluster) -> bool:
+    """
+    Return whether the endpoint is etcd's gRPC proxy, which can cut a replay short without a sign.
+
+    After the first 1,000 revisions, it takes the replay for current, and merges it with any other
+    watch of the same prefix. Source: coalesce in etcd's server/proxy/grpcproxy/watch_broadcasts.go.
+    """
+    try:
+        return not await cluster.members()
+    except AccessDeniedError:  # the proxy answers this itself, to anyone
+        return False
 
 
 def _set_aside_abandoned(
@@ -218,81 +277,66 @@ async def _retake_snapshot(cluster: Cluster, request: GuardRequest, before: Snap
     return snapshot
 
 
-@dataclass
-class _Writes:
-    """What was written under the guarded prefixes between two snapshots."""
+class _Replay:
+    """Replays the changes between two snapshots with a watch, to see keys that came and went."""
 
-    give_up_at: float
-    """When the replay counts as stalled, unless it reaches a new revision first."""
-    gap: ReplayGap | None = None
-    """Why some writes may be missing here."""
-    has_written: bool = False
-    """Whether any key was seen to be written."""
-    leases: set[LeaseId] = field(default_factory=set)
-    """The leases of all keys that were written."""
-    never_revoked: set[LeaseId] = field(default_factory=set)
-    """The leases of clients that release a lock without revoking its lease. These are not leaks."""
+    def __init__(
+        self, cluster: Cluster, clock: Clock, request: GuardRequest, writes: Writes
+    ) -> None:
+        self._cluster = cluster
+        self._clock = clock
+        self._request = request
+        self._writes = writes
+        self._give_up_at = clock.now() + MAX_REPLAY_STALL_S
+        """When the replay counts as stalled, unless it reaches a new revision first."""
 
-    def add(self, event: WatchEvent, policy: Policy) -> None:
-        """Record one event of the replay."""
-        if isinstance(event, WatchGap):
-            self.gap = ReplayGap.COMPACTED
-        elif not isinstance(event, WatchProgress):
-            self.has_written = True
-        if isinstance(event, KeyPut) and event.key.has_lease:
-            self.leases.add(event.key.lease_id)
-            recipe = queue_of_key(event.key, policy.recipes).recipe
-            if recipe in NEVER_REVOKING_RECIPES and event.key.value:
-                self.never_revoked.add(event.key.lease_id)
+    async def run(self, before: Snapshot, after: Snapshot) -> None:
+        """Add the changes to the writes, and note a gap if some could not be replayed."""
+        if after.revision <= before.revision:
+            return
+        replay = asyncio.ensure_future(self._replay_prefixes(before.revision, after.revision))
+        stall = asyncio.ensure_future(self._wait_for_stall())
+        try:
+            await asyncio.wait({replay, stall}, return_when=asyncio.FIRST_COMPLETED)
+            if not replay.done():
+                log.debug("the replay stalled before revision %d", after.revision)
+                self._writes.gap = ReplayGap.UNFINISHED
+        finally:
+            stall.cancel()
+            replay.cancel()
+            with suppress(asyncio.CancelledError):
+                await replay
 
+    async def _wait_for_stall(self) -> None:
+        while (left_s := self._give_up_at - self._clock.now()) > 0:
+            await self._clock.sleep(left_s)
 
-async def _replay_writes(
-    cluster: Cluster, clock: Clock, request: GuardRequest, before: Snapshot, after: Snapshot
-) -> _Writes:
-    """Replay the changes between two snapshots with a watch, to see keys that came and went."""
-    writes = _Writes(give_up_at=clock.now() + MAX_REPLAY_STALL_S)
-    if after.revision <= before.revision:
-        return writes
-    replay = asyncio.ensure_future(_collect_writes(cluster, request, before, after, writes))
-    stall = asyncio.ensure_future(_wait_for_stall(clock, writes))
-    try:
-        await asyncio.wait({replay, stall}, return_when=asyncio.FIRST_COMPLETED)
-        if not replay.done():
-            log.debug("the replay stalled before revision %d", after.revision)
-            writes.gap = ReplayGap.UNFINISHED
-    finally:
-        stall.cancel()
-        replay.cancel()
-        with suppress(asyncio.CancelledError):
-            await replay
-    return writes
+    async def _replay_prefixes(self, first_revision: int, last_revision: int) -> None:
+        try:
+            for prefix in self._request.prefixes:
+                await self._replay_prefix(prefix, first_revision, last_revision)
+        except (ClusterTimeoutError, ClusterUnreachableError) as error:
+            # The events can clog a slow link so that the watch fails, although small requests work.
+            log.debug("the replay failed: %s", error)
+            self._writes.gap = ReplayGap.UNFINISHED
 
-
-async def _wait_for_stall(clock: Clock, writes: _Writes) -> None:
-    while (left_s := writes.give_up_at - clock.now()) > 0:
-        await clock.sleep(left_s)
-
-
-async def _collect_writes(
-    cluster: Cluster, request: GuardRequest, before: Snapshot, after: Snapshot, writes: _Writes
-) -> None:
-    """Add each prefix's events to `writes`, until its watch has reached the later snapshot."""
-    try:
-        for prefix in request.prefixes:
-            revision, status = before.revision, await cluster.status()
-            # etcd also replays other clients' writes, in silence. The watch allows time for that
-            # before it reports progress, such as 62s for 620,000 revisions, which is no stall.
-            allowed_s = MAX_REPLAY_STALL_S + (status.revision - revision) / MIN_REPLAY_RATE
-            writes.give_up_at = status.answered_at + allowed_s
-            events = cast("AsyncGenerator[WatchEvent]", cluster.watch(prefix, revision + 1))
-            async with aclosing(events):
-                async for event in events:
-                    writes.add(event, request.policy)
-                    if not isinstance(event, WatchGap) and event.revision > revision:
-                        revision, writes.give_up_at = event.revision, event.seen_at + allowed_s
-                    if revision >= after.revision:
-                        break
-    except (ClusterTimeoutError, ClusterUnreachableError) as error:
-        # The events can clog a slow link so that the watch fails, although small requests work.
-        log.debug("the replay failed: %s", error)
-        writes.gap = ReplayGap.UNFINISHED
+    async def _replay_prefix(self, prefix: bytes, revision: int, last_revision: int) -> None:
+        """Add a prefix's events after `revision`, until its watch has reached `last_revision`."""
+        status = await self._cluster.status()
+        # etcd also replays other clients' writes, in silence. The watch allows time for that before
+        # it reports progress, such as 62s for 620,000 revisions, which is no stall.
+        allowed_s = MAX_REPLAY_STALL_S + (status.revision - revision) / MIN_REPLAY_RATE
+        self._give_up_at = status.answered_at + allowed_s
+        events = cast("AsyncGenerator[WatchEvent]", self._cluster.watch(prefix, revision + 1))
+        async with aclosing(events):
+            async for event in events:
+                if isinstance(event, WatchGap):
+                    is_unavailable = event.why is CoverageGapReason.LOGIN_THROUGH_PROXY
+                    self._writes.gap = ReplayGap.NO_WATCH if is_unavailable else ReplayGap.COMPACTED
+                    continue
+                if not isinstance(event, WatchProgress):
+                    self._writes.add(event, self._request.policy)
+                if event.revision > revision:
+                    revision, self._give_up_at = event.revision, event.seen_at + allowed_s
+                if revision >= last_revision:
+                    break

@@ -15,11 +15,12 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.guard.compare import GuardRequest
+from lockdoctor.commands.guard.compare import GuardRequest, Writes
 from lockdoctor.commands.guard.leftovers import (
     GuardReport,
     Leftover,
     LeftoverKind,
+    ReplayGap,
     Snapshot,
     build_leftover,
     leftover_sort_key,
@@ -27,6 +28,7 @@ from lockdoctor.commands.guard.leftovers import (
 from lockdoctor.core.inference.hold_end import MAX_EVENT_DELAY_S, has_expired
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.ttl_resets import build_trace
+from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
@@ -69,6 +71,8 @@ class ExpiryWatch:
     def __init__(
         self, connect: Connect, clock: Clock, request: GuardRequest, before: Snapshot
     ) -> None:
+        self.writes = Writes()
+        """The writes that were seen while the command ran, except in its first and last moments."""
         self._connect = connect
         self._clock = clock
         self._request = request
@@ -88,6 +92,8 @@ class ExpiryWatch:
         self._is_starting = True
         """Whether the `watching` block has neither finished a round nor failed yet."""
         self._has_gap = False
+        self._is_unavailable = False
+        """Whether the connection allows no watch, so that connecting again would not help."""
 
     async def watch_command(self, has_exited: Callable[[], bool]) -> None:
         """Watch until the command has exited."""
@@ -99,7 +105,7 @@ class ExpiryWatch:
     @asynccontextmanager
     async def watching(self) -> AsyncIterator[None]:
         """Watch on a connection of its own for the duration of the block."""
-        self._is_starting = True
+        self._is_starting = not self._is_unavailable
         task = asyncio.ensure_future(self._watch_with_retries())
         try:
             yield
@@ -126,10 +132,12 @@ class ExpiryWatch:
             expired=tuple(sorted(locks, key=leftover_sort_key)),
             expired_unknown_keys=tuple(sorted(unknown_keys)),
             may_have_missed_expiries=self._has_gap,
+            # A short command can end before its watch has failed, but the replay then has.
+            has_no_watch=self._is_unavailable or report.replay_gap is ReplayGap.NO_WATCH,
         )
 
     async def _watch_with_retries(self) -> None:
-        while True:
+        while not self._is_unavailable:
             try:
                 async with self._connect() as cluster:
                     await self._watch_until_gap(cluster)
@@ -161,17 +169,22 @@ class ExpiryWatch:
                 await self._sample_and_decide(cluster)
                 self._is_starting = False
                 await self._clock.sleep(ROUND_S)
+            self._is_unavailable = any(watcher.is_unavailable for watcher in watchers.values())
 
     def _note_deleted(self, key: LockKey) -> None:
         if key.hold in self._expiring:
             self._deleted_at.setdefault(key.hold, self._clock.now())
 
     def _read_watchers(self, watchers: dict[bytes, KeyWatcher], stop: StopRequest) -> None:
-        """Take the current keys from the watchers."""
+        """Take the current keys and the command's writes from the watchers."""
         heard_at = []
         for prefix, watcher in watchers.items():
+            read_revision = self._keys.get(prefix, self._before).revision
             self._keys[prefix] = watcher.snapshot(self._clock.now())
             events = watcher.events
+            for event in events if self._is_command_running else ():
+                if isinstance(event, KeyPut) and event.revision > read_revision:
+                    self.writes.add(event, self._request.policy)
             heard_at.append(events[-1].seen_at if events else self._heard_at)
             if len(events) > MAX_KEPT_EVENTS:
                 watcher.hand_over(self._keys[prefix], self._note_deleted, stop)

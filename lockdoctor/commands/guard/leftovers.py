@@ -52,6 +52,7 @@ class Snapshot(Struct, frozen=True, kw_only=True, dict=True):
     locks: tuple[Lock, ...]
     leases: frozenset[LeaseId]
     """All leases in the cluster; empty if the user may not list them."""
+    may_list_leases: bool
 
     @cached_property
     def holds(self) -> frozenset[Hold]:
@@ -203,7 +204,11 @@ class ReplayGap(enum.Enum):
     """Why the writes of a command could not all be replayed."""
 
     COMPACTED = enum.auto()
-    """etcd has compacted some. A suite may do that on purpose, so it does not fail the run."""
+    """etcd has compacted some. A suite may do that on purpose, so by itself it fails no run."""
+    PROXIED = enum.auto()
+    """etcd's gRPC proxy may have dropped some, without a sign."""
+    NO_WATCH = enum.auto()
+    """None was replayed, because a watch with a login through that proxy can overload etcd."""
     UNFINISHED = enum.auto()
     """etcd stopped sending them, or was too slow."""
 
@@ -221,15 +226,17 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     replay_gap: ReplayGap | None = None
     """Why some writes may be unknown; None if all were replayed."""
     may_have_missed_sessions: bool = False
-    """Whether that gap matters: on a shared etcd, only its writes show whose a session is."""
+    """Whether that gap matters: a new keyless lease remains, and only a write shows whose it is."""
     expired: tuple[Leftover, ...] = ()
     """The locks that expired without a release. By default, they are moved to `leftovers`."""
     expired_unknown_keys: tuple[bytes, ...] = ()
     """The keys of unknown kind that expired. They may be locks, or data with a TTL."""
     may_have_missed_expiries: bool = False
     """Whether the locks were not watched for the whole command."""
+    has_no_watch: bool = False
+    """Whether they were not watched at all, because of a login through etcd's gRPC proxy."""
     unattributed_count: int = 0
-    """The number of new keyless leases that were ignored because they may be other clients'."""
+    """The number of new keyless leases that are left out because they may be other clients'."""
     accepted_count: int = 0
     """The number of leftovers that the baseline accepts."""
     unused_entries: tuple[BaselineEntry, ...] = ()

@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 from msgspec.structs import replace
 
 from lockdoctor.commands.guard.leftovers import GuardReport, Leftover, LeftoverKind, ReplayGap
-from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.evidence.coverage import CoverageGapReason, gap_text
 from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.formatting import brief_name, count, display_name, lease_name, safe
 from lockdoctor.core.locks.leases import NO_LEASE
@@ -47,8 +47,12 @@ _NOUNS = {
     LeftoverKind.SESSION: "keyless lease",
 }
 
+_NO_WATCH_CAUSE = CoverageGapReason.LOGIN_THROUGH_PROXY.value
+
 _REPLAY_GAP_CAUSES = {
     ReplayGap.COMPACTED: "etcd has compacted its history",
+    ReplayGap.PROXIED: "grpc-proxy can cut their replay short. Connect to etcd directly",
+    ReplayGap.NO_WATCH: _NO_WATCH_CAUSE,
     ReplayGap.UNFINISHED: "etcd did not finish replaying them",
 }
 
@@ -136,21 +140,25 @@ def format_notes(report: GuardReport) -> Iterator[str]:
     """Yield caveats about the result, such as ignored leases or unused baseline entries."""
     if note := _format_writes_note(report):
         yield note
+    if report.has_no_watch:
+        is_said = report.replay_gap is ReplayGap.NO_WATCH
+        cause = "for the same reason" if is_said else f"because {_NO_WATCH_CAUSE}"
+        yield f"Expired locks were not checked, {cause}."
+    elif report.may_have_missed_expiries:
+        yield "Expired locks may have been missed, because the watch on etcd broke or fell behind."
     if report.expired_unknown_keys:
         yield _format_expired_unknown_keys(report.expired_unknown_keys)
-    if report.may_have_missed_expiries:
-        yield "Expired locks may have been missed, because the watch on etcd broke or fell behind."
     has_places = any(listed.places for listed in report.lock_code.values())
     if report.has_unusable_source and (report.leftovers or report.expired) and not has_places:
         yield (
             "--source has no Go or Python code that uses etcd locks. In other languages, guard only"
             " searches for a lock's name, and only for text output."
         )
-    if report.unattributed_count:
-        yield (
-            f"Ignored {count(report.unattributed_count, 'new keyless lease')} that may belong to"
-            " other clients; --start-etcd counts those too."
-        )
+    leases = count(report.unattributed_count, "new keyless lease")
+    if report.unattributed_count and report.may_have_missed_sessions:
+        yield f"Cannot tell if the command or another client left {leases}. Use --start-etcd."
+    elif report.unattributed_count:
+        yield f"Ignored {leases} that may belong to other clients; --start-etcd counts those too."
     for entry in report.unused_entries:
         yield f"Unused baseline entry: {safe(entry.line)}"
     yield from map(gap_text, report.coverage_gaps)

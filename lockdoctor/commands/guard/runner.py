@@ -145,7 +145,9 @@ def _collect_leftovers(
         # Keep watching: a lock that expires before its first sample here would be in neither list.
         async with watch.watching():
             with display_progress(sys.stderr, is_terminal=is_terminal) as bar:
-                report = await find_leftovers(cluster, clock, request, before, bar, sources)
+                report = await find_leftovers(
+                    cluster, clock, request, before, watch.writes, bar, sources
+                )
             return await watch.add_expired(report)
 
     return _run_connected(settings, compare)
@@ -314,5 +316,5 @@ def _decide_status(flags: GuardFlags, report: GuardReport) -> ExitStatus:
         return ExitStatus.NOT_EXAMINED
     if report.leftovers:
         return ExitStatus.FINDINGS
-    is_unfinished = report.replay_gap is ReplayGap.UNFINISHED
-    return ExitStatus.NOT_EXAMINED if is_unfinished else ExitStatus.NOTHING_FOUND
+    is_inconclusive = report.may_have_missed_sessions or report.replay_gap is ReplayGap.UNFINISHED
+    return ExitStatus.NOT_EXAMINED if is_inconclusive else ExitStatus.NOTHING_FOUND

@@ -12,6 +12,7 @@ from typing import TextIO
 from lockdoctor.commands.watch.options import WatchCommandFlags
 from lockdoctor.commands.watch.tui import LiveScreen, forward_states
 from lockdoctor.core.analysis.live_events import LiveState, LockEvent
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.formatting import (
     NAME_WIDTH,
     display_name,
@@ -95,6 +96,9 @@ class _EventPrinter:
         if live_state.report is not None and not self._has_started:
             self._has_started = True
             print_message(format_start_message(live_state.report))
+            no_watch = CoverageGapReason.LOGIN_THROUGH_PROXY
+            if any(gap.why is no_watch for gap in live_state.report.coverage_gaps):
+                print_message(f"Lock events cannot be shown, because {no_watch.value}.")
         if live_state.health.error != self._error:
             self._error = live_state.health.error
             print_message(self._error or "etcd is reachable again.")

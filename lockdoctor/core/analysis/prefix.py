@@ -124,9 +124,9 @@ class PrefixAnalyzer:
                 # Known data can have a lease, as the counter of etcd3-py's reentrant lock does.
                 part = Part.KEYS if any(key.has_lease for key in keys) else Part.KEYS_WITHOUT_LEASE
                 yield CoverageGap(what=part, count=count, why=reason)
-        for event in self.prefix.events:
-            if isinstance(event, WatchGap):
-                yield CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=event.why)
+        causes = (event.why for event in self.prefix.events if isinstance(event, WatchGap))
+        for why in dict.fromkeys(causes):
+            yield CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=why)
         # The keys could not be read again at the end of the run.
         if self.prefix.last is None:
             yield KEYS_NOT_READ_AGAIN

@@ -78,6 +78,9 @@ class CoverageGapReason(enum.Enum):
     COMPACTED = "etcd compacted revisions that the watch had not delivered"
     """etcd compacted revisions that the watch had not delivered yet."""
     WATCH_FELL_BEHIND = "the watch fell behind"
+    LOGIN_THROUGH_PROXY = (
+        "a watch with a login through grpc-proxy can overload etcd. Connect to etcd directly"
+    )
     TOO_SLOW = "etcd answered too slowly"
     TOO_MANY_LOCKS = "only the worst findings were searched"
     LATER_TURN = "later checks search them in turn"

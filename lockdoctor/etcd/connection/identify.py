@@ -240,7 +240,7 @@ async def _list_other_endpoints(
     others = [
         peer.clientURLs[0]
         for peer in peers
-        if peer.clientURLs and peer.ID != listed.header.member_id
+        if peer.clientURLs and listed.header.member_id != peer.ID
         if tried.isdisjoint(url.partition("://")[2] for url in peer.clientURLs)
     ]
     return others if peers else None

@@ -55,6 +55,8 @@ class KeyWatcher:
         """
         self.has_gap = False
         """Whether events were missed: the keys are then unknown until they are read again."""
+        self.is_unavailable = False
+        """Whether this connection allows no watch, so that starting another would not help."""
         self._may_matter = may_matter
         self._wrong_cluster_error: WrongClusterError | None = None
         self._reset(snapshot, on_key_deleted, stop)
@@ -98,6 +100,8 @@ class KeyWatcher:
         self._reset(snapshot, on_key_deleted, stop)
         for event in later_events:
             self._apply(event)
+        if self.is_unavailable:
+            self._note_gap(snapshot.answered_at, CoverageGapReason.LOGIN_THROUGH_PROXY)
 
     @property
     def events(self) -> tuple[WatchEvent, ...]:
@@ -209,6 +213,7 @@ class KeyWatcher:
         """Record one event, and update the revision and the keys."""
         if isinstance(event, WatchGap):
             self.has_gap = True
+            self.is_unavailable = event.why is CoverageGapReason.LOGIN_THROUGH_PROXY
         else:
             self.revision = max(self.revision, event.revision)
         if self._is_plain_data(event):

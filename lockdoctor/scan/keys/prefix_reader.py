@@ -78,6 +78,11 @@ class PrefixReader:
         return self._watch is not None and self._watch.has_gap
 
     @property
+    def lacks_watch(self) -> bool:
+        """Whether the run wants a watch, but its connection allows none."""
+        return self._watch is not None and self._watch.is_unavailable
+
+    @property
     def revision(self) -> int:
         """The revision up to which the state of the keys is known."""
         return self._watch.revision if self._watch else self.first.revision

@@ -118,6 +118,7 @@ def _guard_with_unknown_writes(shell: Shell) -> None:
 
     def write() -> None:
         shell.cluster.put(b"/suite/data")
+        shell.cluster.session(60)
 
     shell.cluster.at(shell.clock.now() + 1.5, lambda: (write(), shell.cluster.compact()))
     _run_guard(shell, "unknown", line, lasts_s=3)

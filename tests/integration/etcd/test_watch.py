@@ -460,22 +460,18 @@ def test_markers_leave_no_watchers_behind(etcd_binary, tmp_path, prefix, monkeyp
 
 
 @pytest.mark.parametrize(
-    ("is_proxied", "has_auth", "sends_markers"),
+    ("is_proxied", "has_auth", "opens_watch"),
     [(True, True, False), (True, False, True), (False, True, True)],
 )
-def test_progress_needs_no_marker_only_behind_a_grpc_proxy_with_auth(
-    etcd_binary, tmp_path, monkeypatch, is_proxied, has_auth, sends_markers
+def test_no_watch_is_opened_only_with_a_login_through_a_grpc_proxy(
+    etcd_binary, tmp_path, is_proxied, has_auth, opens_watch
 ):
     """Once another client's token has expired, a new watcher makes that proxy flood etcd."""
-    markers, send = [], watch._Stream.send_marker
-    monkeypatch.setattr(watch._Stream, "send_marker", lambda *args: markers.append(send(*args)))
-    monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.3)
     login = {"user": "root", "password": "secret"} if has_auth else {}
 
     async def scenario(server, address):
         async with writing(server.address) as writer:
             await writer.put(b"/locks/1")
-            last = await writer.put(b"/elsewhere")
             if has_auth:
                 await writer.allow("root", "secret", None)
                 await writer.demand_users()
@@ -483,9 +479,12 @@ def test_progress_needs_no_marker_only_behind_a_grpc_proxy_with_auth(
             connected(address, **login) as cluster,
             watching(cluster, b"/locks/", 1) as events,
         ):
-            await eventually(lambda: written(events) and events[-1].revision == last, within_s=20)
+            await eventually(lambda: events, within_s=20)
+            assert (watchers(server) > own_watchers) is opens_watch
+            assert isinstance(events[0], KeyPut if opens_watch else WatchGap)
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server, GrpcProxy(server) as proxy:
+        # The proxy has one watcher of its own, which tells it when etcd loses its leader.
+        run(eventually(lambda: watchers(server), within_s=20))
+        own_watchers = watchers(server)
         run(scenario(server, proxy.address if is_proxied else server.address))
-
-    assert bool(markers) is sends_markers

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.inference.watch_events import (
     KeyDeleted,
     KeyPut,
@@ -164,6 +165,8 @@ class FakeCluster:
         self.notes: list[str] = []
         self.lease_list_denied = False
         self.member_list_denied = False
+        self.is_grpc_proxy = False
+        self.has_login = False
         self.status_denied = False
         self.alarms: tuple[ClusterAlarm, ...] | None = ()
         self.attached_keys_denied = False
@@ -295,11 +298,11 @@ class FakeCluster:
         )
 
     async def members(self) -> frozenset[int]:
-        """Return the IDs of all members."""
+        """Return the IDs of all members. The gRPC proxy lists none."""
         await self._answer()
         if self.member_list_denied:
             raise AccessDeniedError("This etcd user is not allowed to list the members")
-        return frozenset({1, 2, 3})
+        return frozenset() if self.is_grpc_proxy else frozenset({1, 2, 3})
 
     async def client_urls(self) -> tuple[str, ...]:
         """Advertise no URL."""
@@ -308,6 +311,9 @@ class FakeCluster:
     async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
         """Yield the watch events for a prefix."""
         await self._answer()
+        if self.is_grpc_proxy and self.has_login:
+            yield WatchGap(seen_at=self._clock.now(), why=CoverageGapReason.LOGIN_THROUGH_PROXY)
+            return
         self._refuse_denied(prefix)
         position, progress_at = from_revision, self._clock.now() + PROGRESS_S
         while True:

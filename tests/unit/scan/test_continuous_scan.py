@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.live_events import EventKind, LiveState, LockEvent
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.evidence.keys import SessionsIdle
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
@@ -19,7 +20,7 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
-from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
+from lockdoctor.scan.continuous_scan import REREAD_S, RUN_DURATION_S, scan_continuously
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 from tests.support.scan.continuous_scans import REQUEST, observed, the_lock
@@ -382,3 +383,19 @@ def test_unrenewed_leak_stays_a_finding_in_its_last_minute() -> None:
         cluster.put(b"%s/%x" % (NAME, lease), b"", lease)
 
     assert the_lock(observed(setup, 130.0)[-1]).verdict.kind is VerdictKind.LEAKED_LOCK
+
+
+def test_scan_that_may_not_watch_rereads_the_keys_and_says_what_it_lacks() -> None:
+    def leak_behind_a_proxy(cluster: FakeCluster) -> None:
+        cluster.is_grpc_proxy = cluster.has_login = True
+        cluster.at(START + 15.0, partial(leak, cluster))
+
+    live_states = observed(leak_behind_a_proxy, 160.0)
+
+    assert the_lock(live_states[-1]).verdict.kind is VerdictKind.LEAKED_LOCK
+    assert max(b.at - a.at for a, b in pairwise(live_states)) < REREAD_S + 2
+    assert EventKind.GAP not in {event.kind for event in events(live_states)}
+    for live_state in live_states:
+        assert live_state.report is not None
+        (gap,) = live_state.report.coverage_gaps
+        assert gap.why is CoverageGapReason.LOGIN_THROUGH_PROXY

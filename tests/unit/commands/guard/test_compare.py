@@ -15,6 +15,7 @@ from lockdoctor.commands.guard.baseline import apply_baseline, parse_baseline
 from lockdoctor.commands.guard.compare import (
     MAX_REPLAY_STALL_S,
     GuardRequest,
+    Writes,
     find_leftovers,
     take_snapshot,
 )
@@ -47,7 +48,7 @@ def run_guard(
         )
         snapshot = await take_snapshot(cluster, request)
         command(cluster)
-        return await find_leftovers(cluster, clock, request, snapshot, None)
+        return await find_leftovers(cluster, clock, request, snapshot, Writes(), None)
 
     return asyncio.run(run())
 

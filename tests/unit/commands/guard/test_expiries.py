@@ -81,7 +81,7 @@ class Suite:
         await watch.watch_command(has_exited)
         async with watch.watching():
             return await watch.add_expired(
-                await find_leftovers(cluster, clock, request, before, None)
+                await find_leftovers(cluster, clock, request, before, watch.writes, None)
             )
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import subprocess
+import uuid
+from pathlib import Path
 
 import pytest
 
@@ -17,7 +19,7 @@ def incident(tmp_path, capfd):
         yield incident
 
 
-def guard(incident, suite, flags="", *, at_s=1.5):
+def guard(incident, suite, flags="", *, at_s=3):
     """Guard a command that calls `suite` after `at_s`, and outlasts the TTL. Return the output."""
     clock = incident.cluster.clock
     ends_at = clock.now() + 2 * TTL_S
@@ -52,3 +54,75 @@ def test_healthy_suite_passes_beside_other_clients_sessions_and_expiring_locks(i
     guard(incident, work)
 
     assert incident.status == 0
+
+
+def leak_session(incident):
+    """Release a lock, and keep its session open."""
+    incident.job("/suite/orders", incident.cluster.session(TTL_S))
+
+
+@pytest.mark.parametrize(("at_s", "status"), [(3, 1), (2 * TTL_S, 3)])
+def test_compaction_never_passes_a_leaked_session(incident, at_s, status):
+    """The live watch attributes it, unless its key came and went in the command's last moment."""
+    incident.cluster.at(incident.cluster.clock.now() + 2 * TTL_S + 0.03, incident.cluster.compact)
+
+    text = guard(incident, lambda: leak_session(incident), at_s=at_s + 0.02)
+
+    assert (incident.status, "compacted" in text) == (status, True)
+
+
+@pytest.mark.parametrize("cause", ["compacted", "grpc-proxy"])
+@pytest.mark.parametrize(
+    ("session", "status"), [(None, 0), ("closes", 0), ("has a key", 0), ("stays", 3)]
+)
+def test_gap_fails_only_if_a_keyless_lease_of_unknown_owner_stays(incident, cause, session, status):
+    cluster = incident.cluster
+    cluster.is_grpc_proxy = cause == "grpc-proxy"
+
+    def work():
+        cluster.revoke(incident.lock("/suite/orders"))
+        if cause == "compacted":
+            cluster.at(cluster.now + 1, cluster.compact)
+        lease = cluster.session(60) if session else None
+        if session == "closes":  # like an asynchronous Close, after the command has ended
+            cluster.at(cluster.now + 3 * TTL_S, lambda: cluster.revoke(lease))
+        elif session == "has a key":
+            incident.lock("/other/held", lease)
+
+    text = guard(incident, work, "--junit guard.xml")
+
+    assert incident.status == status
+    assert (cause in Path("guard.xml").read_text()) is ("may have left" in text) is bool(status)
+
+
+@pytest.mark.parametrize(("is_compacted", "status"), [(False, 0), (True, 3)])
+def test_user_who_cannot_list_leases_needs_the_whole_replay(incident, is_compacted, status):
+    cluster = incident.cluster
+    cluster.lease_list_denied = True
+
+    guard(incident, lambda: (cluster.put(b"/suite/data"), is_compacted and cluster.compact()))
+
+    assert incident.status == status
+
+
+def test_python_suite_that_releases_its_lock_passes_after_a_compaction(incident):
+    """python-etcd3 never revokes a lease, and only the lock's key shows which client it is."""
+    cluster = incident.cluster
+
+    def work():
+        cluster.put(b"/suite/orders", uuid.uuid1().bytes, cluster.grant(60))
+        cluster.delete(b"/suite/orders")
+        cluster.at(cluster.now + 1, cluster.compact)
+
+    assert "compacted" in guard(incident, work)
+    assert incident.status == 0
+
+
+@pytest.mark.parametrize(("leaks", "status"), [(False, 0), (True, 3)])
+def test_login_through_a_proxy_says_once_why_nothing_was_watched(incident, leaks, status):
+    incident.cluster.is_grpc_proxy = incident.cluster.has_login = True
+
+    text = guard(incident, lambda: leak_session(incident) if leaks else None)
+
+    assert (incident.status, text.count("grpc-proxy")) == (status, 1)
+    assert "Expired locks were not checked" in text

@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.watch.runner import _EventPrinter
 from lockdoctor.commands.watch.terminal import ENTER_FULL_SCREEN, LEAVE_FULL_SCREEN, Terminal
+from tests.support.fakes.cluster import FakeCluster
+from tests.support.scan.continuous_scans import observed
 
 
 def read_until(terminal: int, end: str) -> str:
@@ -51,3 +54,15 @@ def test_only_changed_lines_are_redrawn_and_input_is_unbuffered() -> None:
             assert terminal.read_input() == b"\x1b[A"
     os.close(controller_fd)
     os.close(tty_fd)
+
+
+@pytest.mark.parametrize("has_login", [True, False])
+def test_piped_output_says_if_a_login_through_a_proxy_hides_the_events(capsys, has_login) -> None:
+    def connect(cluster: FakeCluster) -> None:
+        cluster.is_grpc_proxy, cluster.has_login = True, has_login
+
+    printer = _EventPrinter(as_json=False)
+    for live_state in observed(connect, 30.0):
+        printer.print_update(live_state)
+
+    assert capsys.readouterr().err.count("grpc-proxy") == has_login
