@@ -68,11 +68,11 @@ EOF
   start_mail_server
   leak_lock
 
-  expect 3 'UNKNOWN.*first run' exec_pod --set persistence.enabled=false
+  expect 3 'UNKNOWN.*history is empty' exec_pod --set persistence.enabled=false
   expect 0 UNKNOWN list_subjects
   rm -r state/* mail/new/*
 
-  expect 0 'OK.*first run' exec_pod
+  expect 3 'UNKNOWN.*history is empty' exec_pod
   wait_until is_leak_mailed
   expect 2 'CRITICAL - /my-lock/orders leaked' exec_pod
   [ "$(list_subjects | grep -c CRITICAL)" = 1 ] || fail "a new pod repeated the notification"

@@ -56,7 +56,7 @@ verify() {
   guest "$(read_step 3)"
   expect 0 TEST list_subjects
   leak_lock
-  expect 0 'OK.*first run' guest "$(read_step 4)"
+  expect 0 'LOCKDOCTOR OK' guest "$(read_step 4)"
 
   guest 'set -e
     install -d -m 0775 -g lockdoctor /var/lib/prometheus/node-exporter

@@ -142,8 +142,9 @@ class Observer:
             command, "/", "-o", "json", endpoint=self.etcd.endpoint, home=home, ahead_s=minutes * 60
         )
         accused = list_accused(json.loads(result.stdout))
+        has_empty_history = command == "check" and not minutes
         self.seen[command].append(accused)
-        assert accused or result.code == 0, result
+        assert accused or result.code in ({0, 3} if has_empty_history else {0}), result
 
     def _look(self, screen: ForegroundProcess, url: str) -> bool:
         """Follow `watch` and `serve` for a second. Return whether both have had their time."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.holder_locks import HolderLocks
 from lockdoctor.commands.check.metrics import ExceededLimit, MetricLimits, Metrics, compute_metrics
 from lockdoctor.core.evidence.coverage import CoverageGap
+from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
@@ -50,6 +51,9 @@ class Health(enum.Enum):
 
 
 _BY_WEIGHT = [Health.OK, Health.WARNING, Health.UNKNOWN, Health.CRITICAL]
+
+_NEEDS_HOLD_TIME = frozenset({VerdictKind.UNDETERMINED, VerdictKind.SUSPECTED_LEAK})
+"""The verdicts of a lock that a later check may report, once it knows the age of the hold."""
 
 
 class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
@@ -92,6 +96,23 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         """Return whether there is no earlier run to compare with. A first run can prove little."""
         return not self.report.past_runs
 
+    @cached_property
+    def lacks_history(self) -> bool:
+        """
+        Return whether the check would be OK only because its history is empty.
+
+        In a container without a volume, every check starts with an empty history, and would stay OK
+        over a leak. A history that has any run has outlived that run, so the next check will know
+        the hold times. An election is left out, because it is meant to be held indefinitely.
+        """
+        if not (self.is_first_run and self.report.is_history_empty):
+            return False
+        return not (self.severity or self.exceeded_limits) and any(
+            lock.has_finding or lock.verdict.kind in _NEEDS_HOLD_TIME
+            for lock in self.report.lock_groups
+            if lock.lock.kind is Kind.LOCK
+        )
+
     @property
     def failures(self) -> tuple[CoverageGap, ...]:
         """Return the parts of the scan that failed with an error. They may hide findings."""
@@ -128,7 +149,7 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         Return the overall status: the worst of the findings, thresholds and failures.
 
         An undetermined lock does not count: every new hold starts out undetermined, so the check
-        would never be OK. With `first_run_unknown`, a first run is at least UNKNOWN.
+        would never be OK. The exceptions are in `is_partial`.
         """
         return max(self._statuses(), key=lambda health: health.weight)
 
@@ -143,7 +164,7 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
 
         An error after the scan, such as a failed notification, does not make the result partial.
         """
-        lacks_earlier_run = self.is_first_run and self.first_run_unknown
+        lacks_earlier_run = self.lacks_history or (self.is_first_run and self.first_run_unknown)
         prefix_looks_mistyped = bool(self.report.similar_prefixes)
         has_failed = bool(self.failures or self.report.interrupted)
         return has_failed or lacks_earlier_run or prefix_looks_mistyped

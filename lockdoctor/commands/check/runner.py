@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -160,6 +160,7 @@ class _Check:
         except KeyboardInterrupt:  # a second signal: report the clusters that have finished
             self._by_signal = True
         unfinished = self._fail(INTERRUPTED_MESSAGE, self._started_at)
+        results.update(_share_empty_history(results))
         by_name = {name: results.get(name, unfinished) for name in clusters}
         return ClusterChecks(by_name=by_name, took_s=unfinished.took_s)
 
@@ -188,6 +189,22 @@ class _Check:
 
     def _fail(self, reason: str, started_at: float) -> FailedCheck:
         return FailedCheck(at=started_at, took_s=self._clock.now() - started_at, reason=reason)
+
+
+def _share_empty_history(results: Mapping[str, AnyCheckResult]) -> dict[str, CheckResult]:
+    """
+    If one cluster's check found the history empty, return all the results with that fact.
+
+    The clusters that came later found the runs that this same process had just stored. Those do not
+    show that the history outlives the process.
+    """
+    checked = {name: check for name, check in results.items() if isinstance(check, CheckResult)}
+    if not any(check.report.is_history_empty for check in checked.values()):
+        return {}
+    return {
+        name: replace(check, report=replace(check.report, is_history_empty=True))
+        for name, check in checked.items()
+    }
 
 
 def _check_cluster_identity(settings: ConnectionSettings) -> tuple[str, ...]:

@@ -63,6 +63,10 @@ MAX_WIDTH = 1000
 MAX_NAMES = 3
 """How many clusters or leaders one part of the status line names."""
 
+EMPTY_HISTORY = (
+    "the history is empty, so hold times are unknown and a leak would be missed. If this repeats,"
+    " keep the history on a volume or in a database (--history)"
+)
 
 _SUMMARIZED_BY_HOLD_TIME = frozenset(
     {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
@@ -104,6 +108,7 @@ def describe_failure(check: AnyCheckResult) -> str:
         *dict.fromkeys(reason_text(gap.why).rstrip(".") for gap in of_history),
         *_failure_parts(check, [gap for gap in check.failures if gap not in of_history]),
         *map(similar_prefix_text, check.report.similar_prefixes),
+        *([EMPTY_HISTORY] if check.lacks_history else []),
     ]
     text = "; ".join(parts) or "there is no earlier run to compare with"
     return shorten_middle(text[0].upper() + text[1:], MAX_WIDTH)
@@ -250,6 +255,8 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
     yield from _finding_parts(result)
     yield from map(format_exceeded_limit, result.exceeded_limits)
     yield from _failure_parts(result, result.failures)
+    if result.lacks_history:
+        yield EMPTY_HISTORY
     if result.remediation:
         from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
 
@@ -334,7 +341,7 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
         yield count(len(report.findings), "unconfirmed finding")
     if report.past_runs is None:
         yield "no history, so hold times are not tracked"
-    elif result.is_first_run and not report.interrupted:
+    elif result.is_first_run and not (report.interrupted or result.lacks_history):
         yield "first run, hold times count from now"
 
 

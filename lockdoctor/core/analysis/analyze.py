@@ -175,6 +175,7 @@ def _build_report(
         instances=_map_cluster(data, locks.reports),
         ownerships=locks.ownerships,
         changes=find_cluster_changes(locks.ownerships, data.disruptions, data.ended_at),
+        is_history_empty=data.prior_runs.is_history_empty,
         is_address_reused=data.prior_runs.is_address_reused,
         past_runs=data.loaded_prior_runs.runs if data.loaded_prior_runs else None,
         unknown_short_holds=locks.unknown_short_holds,

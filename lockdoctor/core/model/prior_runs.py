@@ -177,10 +177,12 @@ class BlockedHold(NamedTuple):
 
 
 class PriorRuns(Struct, frozen=True, kw_only=True):
-    """Everything that earlier runs saw. All fields are empty if there was no earlier run."""
+    """Everything that earlier runs saw. The defaults describe a run without a history."""
 
     runs: int = 0
     """The number of earlier runs over the same prefixes of the same cluster."""
+    is_history_empty: bool = False
+    """Whether the history contains no run at all, of any cluster or prefix."""
     is_address_reused: bool = False
     """Whether an earlier run reached another cluster ID at this address."""
     is_address_shared: bool = False

@@ -127,6 +127,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The leader changes, ended registrations and disruptions of the last day, oldest first."""
     past_runs: int | None = None
     """How many earlier runs over the same prefixes were used; None without a history."""
+    is_history_empty: bool = False
+    """Whether the run has a history, and found no run of any cluster or prefix in it."""
     is_address_reused: bool = False
     """Whether an earlier run reached another cluster ID at this address."""
     resolved: tuple[ResolvedFinding, ...] = ()

@@ -115,6 +115,8 @@ class Story:
             self.holder.traffic([VICTIM, *OTHERS], pause_s=PAUSE_S),
             self.contender.traffic([VICTIM], pause_s=1.0),
         ):
+            for job in cron_jobs.values():
+                self._check(*job)  # with an empty history, it is UNKNOWN
             runs = [self._check(*job) for job in cron_jobs.values()]
             over_limit_at = time.monotonic() + LIMIT_S + 1
             runs.append(self.user.run_for_json(self.user.new_home(), "scan", self.client.prefix))

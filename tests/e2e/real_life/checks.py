@@ -44,7 +44,9 @@ def _faults(run: Run, scene: Scene) -> Iterator[str]:
     if others := run.calls - READ_ONLY_RPCS:
         yield f"called {', '.join(sorted(others))}"
     yield from (f"printed {forbidden!r}" for forbidden in FORBIDDEN_OUTPUT if forbidden in text)
-    if run.status not in STATUSES[run.words[0]] | (INTERRUPTED_STATUSES if run.cut else set()):
+    statuses = STATUSES[run.words[0]] | (INTERRUPTED_STATUSES if run.cut else set())
+    # Each run is a first-time user's, whose check is UNKNOWN unless it proves a finding.
+    if run.status not in statuses and "the history is empty" not in run.shown:
         yield f"ended with {run.status}"
     try:
         document = run.document

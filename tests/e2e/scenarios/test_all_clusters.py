@@ -16,6 +16,7 @@ import pytest
 
 from lockdoctor.cli.main import main
 from tests.benchmarks.writes import take_locks
+from tests.support.commands.check import Checker
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
@@ -50,6 +51,7 @@ def test_unreachable_cluster_is_unknown_and_others_are_still_checked(
     take_locks(etcd.address, prefix, 3)
     args = config(tmp_path, ams1=etcd.address, dead=CLOSED_PORT, hangs=silent, fra1=etcd.address)
     files = [f"--output=json={tmp_path}/a.json", f"--textfile={tmp_path}/a.prom"]
+    Checker(endpoint=etcd.address, prefix=prefix, history=args[-1]).start_history()
 
     assert main([*args, prefix.decode(), "--timeout=4s", "--parallel=2", *files]) == 3
 
@@ -68,6 +70,19 @@ def test_unreachable_cluster_is_unknown_and_others_are_still_checked(
     metrics = (tmp_path / "a.prom").read_text()
     assert 'lockdoctor_up{cluster="hangs"} 0.0' in metrics
     assert 'lockdoctor_up{cluster="fra1"} 1.0' in metrics
+
+
+def test_run_that_another_cluster_has_just_stored_is_no_lasting_history(
+    etcd: EtcdServer, etcd_binary: Path, prefix: bytes, tmp_path: Path
+) -> None:
+    """The clusters are checked in turn, so only the idle one finds the history empty."""
+    take_locks(etcd.address, prefix, 1)
+    with EtcdServer(tmp_path / "idle", binary=etcd_binary) as idle:
+        args = config(tmp_path, idle=idle.address, held=etcd.address)
+
+        statuses = [main([*args, prefix.decode(), "--no-sessions", "--parallel=1"]) for _ in "12"]
+
+    assert statuses == [3, 0]
 
 
 def runs(history: Path) -> int:

@@ -52,9 +52,9 @@ def test_later_check_proves_leak_and_acceptance_silences_it(
             accepted = checker.here(*flags, f"--config={write_acceptance(tmp_path, name)}")
             without_leak = run_in_process(fleet)
 
-    assert (first.status, first.stderr) == (0, "")
-    assert first.line.startswith("LOCKDOCTOR OK - 1 lock, 1 waiter")
-    assert "; first run" in first.line
+    assert (first.status, first.stderr) == (3, "")
+    assert first.line.startswith("LOCKDOCTOR UNKNOWN - the history is empty")
+    assert "; 1 lock, 1 waiter" in first.line
     assert second is not None
     assert (second.status, second.stderr) == (2, ""), second.stdout
     assert f"CRITICAL - {name.decode()} leaked: held " in second.line
@@ -116,6 +116,7 @@ def test_healthy_worker_passes_fifty_checks(checker: Checker, go: GoClient) -> N
     """The worker reuses one key and one lease, which could be mistaken for a single long hold."""
     with go.start("work", checker.prefix + b"job", ttl=2, hold="150ms", pause="50ms") as worker:
         worker.wait_for("locked")
+        checker.start_history()
         results = [checker.here(SHORT_MAX_HOLD, "--no-sessions") for _ in range(48)]
         results += [checker.by_cron(SHORT_MAX_HOLD, "--no-sessions") for _ in range(2)]
         worker.wait_for("locked", 20)
@@ -185,7 +186,7 @@ def test_full_disk_is_unknown_and_history_survives(
     filler.unlink()
     after = on_disk.here("--no-sessions")
 
-    assert (first.status, full.status, after.status) == (0, 3, 0), full.stdout
+    assert (first.status, full.status, after.status) == (3, 3, 0), full.stdout
     assert "could not scan " in full.line
     assert past_runs(on_disk) == 2
 
@@ -208,6 +209,6 @@ def test_wall_clock_step_neither_ages_a_hold_nor_hides_a_leak(
             lambda: unless_ok(checker.here("--no-sessions", SHORT_MAX_HOLD)), within_s=30
         )
 
-    assert (first.status, lenient.status) == (0, 0), lenient.stdout
+    assert (first.status, lenient.status) == (3, 0), lenient.stdout
     assert strict is not None
     assert re.search(r" leaked: held \d+s\+ ", strict.line)

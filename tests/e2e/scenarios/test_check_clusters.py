@@ -55,7 +55,7 @@ def test_ttl_reset_by_etcd_restart_is_not_a_renewal(
 
         eventually(is_leaked, within_s=30)
 
-    assert before.status == 0, before.stdout
+    assert before.status == 3, before.stdout
     assert "locks=2;" in after.line
     assert not any(re.search(r"also \d+ leaked|crashed leaked", result.line) for result in results)
 
@@ -79,7 +79,7 @@ def test_ttl_reset_by_leader_change_is_not_a_renewal(
         after = checker.here(SHORT_MAX_HOLD, "--format=json")
 
     document = json.loads(after.stdout)
-    assert before.status == 0, before.stdout
+    assert before.status == 3, before.stdout
     assert {finding["verdict"] for finding in document["findings"]} <= {"reset-by-elections"}
     assert document["cluster"]["raft_term"] > cluster_before["raft_term"]
     assert (len(document["locks"]), document["run"]["past_runs"]) == (1, 1)
@@ -114,7 +114,7 @@ def test_snapshot_restore_starts_a_new_baseline(
     eventually(reached(ends_at), within_s=20)
     third = checker.here(SHORT_MAX_HOLD)
 
-    assert (first.status, second.status, third.status) == (0, 0, 0), third.stdout
+    assert (first.status, second.status, third.status) == (3, 0, 0), third.stdout
     assert third.line.startswith("LOCKDOCTOR OK - etcd went back from revision 3 to 2 ")
     assert "; 1 lock, 0 waiters; first run" in third.line
 

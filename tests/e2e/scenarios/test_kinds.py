@@ -271,7 +271,7 @@ def test_long_job_is_leaked_only_with_max_hold(
         planned = plan_here(checker)
         by_limit = plan_here(checker, "--max-hold=5m")
 
-    assert (first.status, second.status) == (0, 0), second.stdout
+    assert (first.status, second.status) == (3, 0), second.stdout
     assert second.line.startswith("LOCKDOCTOR OK")
     assert re.search(rf"{name.decode()} .*\b5m3\ds", second.line)
     (lock,) = document["locks"]

@@ -49,7 +49,7 @@ def test_leak_first_seen_on_one_host_is_proven_on_another(
         postgres.start()
         third = check("c")
 
-    assert first.line.startswith("LOCKDOCTOR OK - 1 lock, 0 waiters; first run"), first
+    assert first.line.startswith("LOCKDOCTOR UNKNOWN - the history is empty"), first
     assert second.status == third.status == 1, (second, third)
     assert "orders leaked: held " in second.line
     assert " lookups=1;" in second.line

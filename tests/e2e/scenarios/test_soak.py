@@ -58,6 +58,7 @@ def test_healthy_clients_never_produce_a_finding(
             time.sleep(1.0)
         for client, event, count in others:
             client.wait_for(event, count)
+        checker.start_history()
         until = time.monotonic() + SOAK_S
         while time.monotonic() < until or len(results) < MIN_CHECKS:
             with python_lock(etcd.address, f"soak-{len(results)}", ttl=TTL_S) as python:

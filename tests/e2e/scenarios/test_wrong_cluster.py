@@ -167,7 +167,7 @@ def test_swap_at_any_scan_request_exits_3_and_stores_nothing(pair: Pair, marker:
 
 def test_swap_during_check_is_unknown_and_not_stored(pair: Pair) -> None:
     check = (*WHERE, "--max-hold=2s")
-    assert pair.operator.here(*check, command="check").status == 0
+    assert "history is empty" in pair.operator.here(*check, command="check").stdout
     pair.swap_at(b"KV/Range")
     completed = pair.operator.here(*check, command="check")
 

@@ -142,6 +142,8 @@ def scan_continuously(
             fast_forward()
             cron.minutes += 0.25
 
+        # With an empty history, the first check would be UNKNOWN for most programs.
+        cron.run("check", "--prefix", "/no-locks/", "--no-sessions")
         results, first_check_min = {}, cron.minutes
         for minutes in sorted({*CHECKS_MIN, *range(4 if case.every_minute else 0)}):
             if minutes:

@@ -30,6 +30,7 @@ class Jobs:
         self._flags = ("--endpoints", ",".join(endpoints), *tls_flags)
         self._tls_flags = tls_flags
         self._checker = Checker(endpoint=self._flags[1], prefix=b"/l/", history=folder / "history")
+        self._checker.start_history(*tls_flags)
 
     def etcdctl(self, *args: str) -> str:
         return subprocess.check_output([self._etcdctl, *self._flags, *args], text=True)

@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from lockdoctor.commands.check.summary import EMPTY_HISTORY
 from tests.simulation.obedient.cluster import LiveCluster
 from tests.simulation.obedient.crontab import CronLine, list_prefixes, read_config_text
 from tests.simulation.obedient.services import PREFIX, Service, is_kept_alive, list_waits
@@ -49,7 +50,9 @@ class Violation(enum.Enum):
 def judge_status(output: Output) -> Iterator[tuple[Violation, str]]:
     """Judge whether a command ran at all. One that did not would keep every other promise."""
     is_refused = output.status == (3 if output.words[0] == "check" else 2)
-    if is_refused or "Internal error" in output.text:
+    # A site whose cron line was written without `init` begins with an empty history.
+    is_first_check = EMPTY_HISTORY.lower() in " ".join(output.text.lower().split())
+    if (is_refused and not is_first_check) or "Internal error" in output.text:
         yield Violation.FAILURE, output.words[0]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import grpc.aio
@@ -50,6 +50,10 @@ class Checker:
     def here(self, *flags: str) -> Checked:
         """Run a check in this process, which avoids the startup cost."""
         return Checked(**run_in_process(self.list_args(*flags)))
+
+    def start_history(self, *flags: str) -> None:
+        """Store a run of another prefix, because a check with an empty history may be UNKNOWN."""
+        assert replace(self, prefix=b"/no-locks/").here("--no-sessions", *flags).status == 0
 
     def list_args(self, *flags: str) -> list[str]:
         """Return the arguments of a check."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.core.inference.sample_spans import MAX_SPANS
 from lockdoctor.core.locks.leases import (
@@ -51,7 +52,7 @@ def gone(at: float, lease_id: int = HOLDER) -> LeaseNotFound:
 
 
 def test_empty_history_has_no_prior_runs(path: HistoryLocation) -> None:
-    assert load_prior_runs_at(path, NOON) == NO_PRIOR_RUNS
+    assert load_prior_runs_at(path, NOON) == replace(NO_PRIOR_RUNS, is_history_empty=True)
 
 
 def test_other_cluster_has_no_prior_runs(path: HistoryLocation) -> None:

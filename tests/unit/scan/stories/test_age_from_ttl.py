@@ -118,6 +118,7 @@ def test_hold_within_the_usual_length_is_not_suspect(incident, age_s, is_suspect
 @pytest.mark.parametrize("takes_turns", [False, True])
 def test_check_without_a_limit_does_not_warn_sooner(incident, takes_turns):
     Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/locks/"\nmax_ttl = "9h"\n')
+    incident.run("list /other/")  # with an empty history, the check would be UNKNOWN
     if takes_turns:
         store_brief_turns(incident)
     hold(incident, *PYTHON, ttl_s=8 * 3600, age_s=2 * 3600)

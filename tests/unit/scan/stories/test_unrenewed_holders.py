@@ -120,7 +120,7 @@ def test_check_says_that_a_keepalive_is_overdue(incident, age_s, limit, is_overd
 
     text = incident.run(f"check /l/ --max-hold {limit}")
 
-    assert ("gave up waiting" in text, incident.status) == (True, 0)
+    assert ("gave up waiting" in text, incident.status) == (True, 3)  # the history is empty
     assert ("may be expiring" in text, "was due yet" in text) == (is_overdue, not is_overdue)
     assert ("warns in" in text) is will_warn
 

@@ -33,13 +33,14 @@ def test_key_without_its_lease_is_dangling_from_the_second_check_on(
 
     results = [check_after(incident, 60) for _ in range(5)]
 
-    assert results == [(0, False)] + [(status, True)] * 4
+    first_status = 0 if earlier_checks else 3  # the history is empty
+    assert results == [(first_status, False)] + [(status, True)] * 4
 
 
 def test_checks_under_5s_apart_confirm_no_dangling_key(incident):
     incident.cluster.lose(incident.lock(LOCK))
 
-    assert [check_after(incident, 2) for _ in range(2)] == [(0, False)] * 2
+    assert [check_after(incident, 2) for _ in range(2)] == [(3, False), (0, False)]
 
 
 def test_new_hold_with_the_same_lease_id_is_not_dangling_at_its_first_check(incident):

@@ -42,7 +42,7 @@ def mail_of(incident, line, **variables):
     with pytest.MonkeyPatch.context() as patch:
         for name, value in variables.items():
             patch.setenv(name, str(value))
-        incident.run(line)
+        incident.run(line.replace(" --changes", ""))
         incident.cluster.clock.advance(900)
         return incident.run(line)
 

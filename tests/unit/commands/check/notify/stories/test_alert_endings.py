@@ -127,6 +127,7 @@ def check_for(incident, minutes):
 def queue(tmp_path, capfd):
     """Six calls in one queue, which was mailed."""
     with open_incident(tmp_path, capfd) as incident:
+        incident.run("list /other/")  # with an empty history, the first check would be UNKNOWN
         incident.leases = [incident.lock("/l/a", incident.cluster.session(60)) for _ in range(6)]
         assert labels(check_for(incident, 20)) == ["WARNING"]
         yield incident

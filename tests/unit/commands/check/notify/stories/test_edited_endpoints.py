@@ -28,6 +28,7 @@ def mails(incident, flags=""):
 @pytest.fixture
 def leases(incident):
     use_endpoints("a", "b", "c")
+    incident.run("list /other/")  # with an empty history, the first check would be UNKNOWN
     return {name: incident.lock(name) for name in ("/jobs/open", "/jobs/ends")}
 
 

@@ -10,6 +10,7 @@ def play(directory, key=b"/l/services/web", *, ttl_s=3600, writes=60, strays=0, 
     """Rewrite a key before each of four checks. Return the job and its mails, without notes."""
     cron, mails = CronJob(directory), []
     cron.scans_sessions, cluster = True, cron.cluster
+    cron.check()  # with an empty history, a check that finds a lock is UNKNOWN
     own = cluster.session(ttl_s)
     for _ in range(4):
         cluster.clock.advance(300)
