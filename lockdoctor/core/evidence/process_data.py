@@ -398,6 +398,11 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
         return self.replies.unproven if self.replies else frozenset()
 
     @property
+    def is_etcdctl(self) -> bool:
+        """Whether it locks for the program that started it, which may be in any language."""
+        return self.program == "etcdctl"
+
+    @property
     def is_cpython(self) -> bool:
         return self.program.startswith("python")
 

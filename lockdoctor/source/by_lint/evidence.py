@@ -76,7 +76,7 @@ def find_holder(lock: LockReport, report: Report) -> Holder:
     lease = lock.lock.keys[0].lease_id if lock.lock.keys else NO_LEASE
     for process in report.local_processes or ():
         if lease in process.leases:  # read from the memory of a Go client
-            return Holder("Go")
+            return Holder() if process.is_etcdctl else Holder("Go")
         if lease in process.reply_leases:
             return Holder(language_of_program(process.program), process.script or "")
     seen = report.seen_holders.get(lease)

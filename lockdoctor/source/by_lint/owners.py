@@ -25,7 +25,8 @@ class Owners:
     def __init__(self, report: Report, source: SessionMap) -> None:
         self.source = source
         self.dumps = {dump.name: dump for dump in report.processes}
-        self._locals = [process for process in report.local_processes or () if not process.is_proxy]
+        processes = report.local_processes or ()
+        self._locals = [it for it in processes if not (it.is_proxy or it.is_etcdctl)]
         self._programs: dict[Owner, Program | CodeDoubt] = {}
 
     def is_abandoned(self, lease: LeaseId) -> bool:

@@ -149,6 +149,25 @@ def test_line_in_another_language_than_the_holders_is_not_blamed(
     assert code_lines(report)[0].text.startswith(expected)
 
 
+@pytest.mark.parametrize(("program", "is_listed"), [("etcdctl", True), ("billing", False)])
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("pay.py", 'def pay():\n    run(["etcdctl", "lock", "/locks/payouts"])\n'),
+        ("pay.js", 'function pay() {\n  spawn("etcdctl", ["lock", "/locks/payouts"]);\n}\n'),
+    ],
+)
+def test_holder_that_is_etcdctl_rules_out_no_language(file, text, program, is_listed, tmp_path):
+    leases = frozenset({LOCK.lock.holder.lease_id})
+    holder = LocalProcess(pid=812, program=program, user="app", is_go=True, leases=leases)
+
+    alone, _ = scan(tmp_path, {file: text})
+    with_holder, _ = scan(tmp_path, {}, local_processes=(holder,))
+
+    assert code_lines(alone)[0].text.startswith(f"{file}:2 pay")
+    assert (code_lines(with_holder) == code_lines(alone)) is is_listed
+
+
 @pytest.mark.parametrize("is_remembered", [False, True])
 def test_holders_main_class_is_preferred_to_another_that_uses_the_constant(is_remembered, tmp_path):
     files = {"Names.java": 'static final String PAYOUTS = "/locks/payouts";'}
