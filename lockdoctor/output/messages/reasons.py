@@ -57,6 +57,9 @@ from lockdoctor.output.ttl_history import ttl_history
 MIN_WATCHED_S = 3.0
 """A run shorter than this sees too few give-ups, so the text uses the total known from before."""
 
+RESTART_LOOKS_THE_SAME = "A restart that ends a leak looks like a release too"
+"""The caveat for a hold that is `ok` only because previous holds were as long."""
+
 PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockdoctor.toml."
 
 
@@ -194,7 +197,8 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
         case HoldEnded():
             return "no longer held, although no release was seen"
         case ReleasedAfter():
-            return f"not unusually long: 3 previous holds lasted {lower_bound(reason.longest_s)}"
+            lasted = f"3 previous holds lasted {lower_bound(reason.longest_s)}"
+            return f"not unusually long: {lasted}. {RESTART_LOOKS_THE_SAME}"
         case WithinLimit() if lock.age and lock.age.at_most_s is not None:
             until = format_time(report.ended_at + reason.limit_s - lock.age.at_most_s)
             but = f", but {explain_blocking(lock)}" if lock.gave_up_count else ""

@@ -15,7 +15,9 @@ from lockdoctor.core.evidence.holds import ReleasedAfter
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.scan.request import ScanMode
+from tests.support.factories.output import page
 from tests.support.output.screen import report_messages
 from tests.support.scan.scans import finding_kinds
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN
@@ -95,6 +97,26 @@ def test_queue_of_long_jobs_warns_however_they_ended(scenario, was_released):
 
     assert finding_kinds(check) == [VerdictKind.BLOCKED_QUEUE]
     assert not any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence)
+
+
+@pytest.mark.parametrize("names", [1, 2])
+def test_hold_as_young_as_leaks_that_restarts_ended_is_ok_with_a_caveat(scenario, names):
+    scenario.reads_metrics = True  # which tells a closed session from an expired one
+    scenario.run(CHECK)
+    for _ in range(3):
+        leaks = [scenario.lock(b"/l/job-%d" % number) for number in range(names)]
+        scenario.run(CHECK)
+        scenario.run(CHECK, after_s=20 * MINUTE)
+        for leak in leaks:
+            scenario.cluster.revoke(leak.lease_id)  # a graceful restart closes the session
+        scenario.run(CHECK, after_s=MINUTE)
+    for number in range(names):
+        scenario.lock(b"/l/job-%d" % number)
+
+    scan = scenario.run(SCAN, after_s=MINUTE)
+
+    assert {lock.verdict.kind for lock in scan.all_locks} == {VerdictKind.HEALTHY}
+    assert page(scan_parts(scan), 300).count("A restart that ends a leak") == 1
 
 
 @pytest.mark.parametrize(("held_s", "is_revoked"), [(20 * MINUTE, True), (200 * MINUTE, False)])
