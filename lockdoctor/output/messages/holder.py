@@ -249,11 +249,18 @@ def is_source_gap(gap: CoverageGap) -> bool:
 
 def describe_source_gaps(report: Report) -> list[str]:
     """Return a line, with advice, for each process, dump, capture or log not read in full."""
-    unread = [
-        f"{safe(gap.what.name)}: {reason_text(gap.why).rstrip('.')}."
-        for gap in report.coverage_gaps
-        if isinstance(gap.what, ProcessPart | SourcePart)
-    ]
+    unread = []
+    # A suggested step tries every port of a process, and most serve no pprof. They share one line.
+    ports: dict[str, list[str]] = {}
+    for gap in report.coverage_gaps:
+        if isinstance(gap.what, ProcessPart | SourcePart):
+            name, why = safe(gap.what.name), reason_text(gap.why).rstrip(".")
+            if gap.what.name in report.user_flags.pprof:
+                ports.setdefault(why, []).append(name)
+            else:
+                unread.append(f"{name}: {why}.")
+    if ports:
+        unread.append(" ".join(f"{', '.join(names)}: {why}." for why, names in ports.items()))
     partial = (dump for dump in report.processes if not dump.counts.is_whole)
     return unread + [f"{safe(dump.name)}: {_PARTIAL_DUMP}" for dump in partial]
 

@@ -7,10 +7,11 @@ can contain secrets.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice, takewhile
 
-from lockdoctor.core.evidence.process_data import Listener, LocalProcess
+from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.formatting import count
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.leases_in_question import list_holders_in_question, list_traced_leases
 from lockdoctor.core.report.report import Report
@@ -21,8 +22,10 @@ from lockdoctor.output.messages.suggested_commands import Flags
 
 MAX_STACK_STEPS = 3
 
-MAX_PORTS = 6
-"""How many of a process's ports are listed."""
+MAX_PORTS = 12
+"""How many ports one step tries."""
+
+_IN_OTHER_NAMESPACE = "it is in another network namespace, so replace HOST"
 
 _MAY_WAIT = "a stack inside acquire is a waiter's; one outside the lock proves nothing"
 
@@ -33,7 +36,7 @@ def add_stack_steps(
     steps: Sequence[Step], report: Report, repeat_run: Callable[[Flags], str]
 ) -> list[Step]:
     """
-    Add a step for each holder of a finding and each sole candidate, before the steps that act.
+    Add steps for the holders of findings and the sole candidates, before the steps that act.
 
     Args:
         repeat_run: Returns the user's command with some more flags.
@@ -41,9 +44,10 @@ def add_stack_steps(
     if not report.local_processes:
         return list(steps)
     candidates = _list_sole_candidates(report)
+    processes = dict.fromkeys((*_list_holders(report), *candidates))
     built = (
-        _build_step(process, report, repeat_run, may_wait=process in candidates)
-        for process in dict.fromkeys((*_list_holders(report), *candidates))
+        *_build_pprof_steps(processes, report, repeat_run),
+        *(_build_dump_step(process, may_wait=process in candidates) for process in processes),
     )
     added = islice((step for step in built if step and is_short(step)), MAX_STACK_STEPS)
     looking = list(takewhile(lambda step: step.purpose not in _ACTING, steps))
@@ -75,9 +79,8 @@ def _list_sole_candidates(report: Report) -> list[LocalProcess]:
     return list(sole.values())
 
 
-def _build_step(
-    process: LocalProcess, report: Report, repeat_run: Callable[[Flags], str], *, may_wait: bool
-) -> Step | None:
+def _build_dump_step(process: LocalProcess, *, may_wait: bool) -> Step | None:
+    """Return the step for a Python or Java process."""
     label = f"See what pid {process.pid} is doing"
     if process.is_cpython:
         note = "this omits waiting asyncio tasks and green threads"
@@ -87,27 +90,54 @@ def _build_step(
     if process.program == "java":
         note = "this pauses it, and omits futures and virtual threads"
         return Step(label, f"jcmd {process.pid} Thread.print", note)
+    return None
+
+
+def _build_pprof_steps(
+    processes: Iterable[LocalProcess], report: Report, repeat_run: Callable[[Flags], str]
+) -> Iterator[Step]:
+    """
+    Yield one step that tries the ports of all Go processes, since any port may serve pprof.
+
+    A process in another network namespace gets its own step, because only the user knows its host.
+    """
     user_flags = report.user_flags
-    untried = [
-        it for it in process.pprof_listeners if f"{it.host}:{it.port}" not in user_flags.pprof
-    ]
-    if not untried or _has_dump_from_port(process, report):
-        return None
-    address, notes = _describe_listeners(untried)
-    if user_flags.source is None and not user_flags.is_in_project:
-        notes.append("run this in its source")
-    # Keep the endpoints that answered, or two processes' steps would lead to each other.
+    # Keep the endpoints that answered, or two steps would lead to each other.
     names = {dump.name for dump in report.processes}
     read = [it for it in user_flags.pprof if it.partition("=")[0].removeprefix("http://") in names]
-    flags: Flags = {
-        "--local": user_flags.has_local,
-        "--pid": list(map(str, user_flags.pids)),
-        "--source": user_flags.source or ".",
-        "--pprof": [*read, address],
-    }
-    if [it.program for it in report.local_processes or ()].count(process.program) == 1:
-        label = f"See what {shorten_name(process.program)} is doing"
-    return Step(label, repeat_run(flags), "; ".join(notes))
+
+    def build(owners: Sequence[LocalProcess], addresses: Sequence[str], *notes: str) -> Step:
+        if more := len(addresses[MAX_PORTS:]):
+            notes += (f"{count(more, 'more port')} to try",)
+        if user_flags.source is None and not user_flags.is_in_project:
+            notes += (f"run this in {'their' if owners[1:] else 'its'} source",)
+        flags: Flags = {
+            "--local": user_flags.has_local,
+            "--pid": list(map(str, user_flags.pids)),
+            "--source": user_flags.source or ".",
+            "--pprof": [*read, *addresses[:MAX_PORTS]],
+        }
+        return Step(_label_processes(owners, report), repeat_run(flags), "; ".join(notes))
+
+    reachable: dict[str, LocalProcess] = {}
+    isolated = []
+    for process in processes:
+        listeners = () if _has_dump_from_port(process, report) else process.pprof_listeners
+        addresses = (f"{it.host}:{it.port}" for it in listeners if it.host)
+        reachable |= {it: process for it in addresses if it not in {*user_flags.pprof, *names}}
+        if hostless := [f"HOST:{it.port}" for it in listeners if not it.host]:
+            isolated.append(build([process], hostless, _IN_OTHER_NAMESPACE))
+    if reachable:
+        yield build(list(dict.fromkeys(islice(reachable.values(), MAX_PORTS))), list(reachable))
+    yield from isolated
+
+
+def _label_processes(processes: Sequence[LocalProcess], report: Report) -> str:
+    first, *others = processes
+    if others:
+        return f"See what the {len(processes)} holders are doing"
+    is_unique = [it.program for it in report.local_processes or ()].count(first.program) == 1
+    return f"See what {shorten_name(first.program) if is_unique else f'pid {first.pid}'} is doing"
 
 
 def _has_dump_from_port(process: LocalProcess, report: Report) -> bool:
@@ -115,17 +145,3 @@ def _has_dump_from_port(process: LocalProcess, report: Report) -> bool:
     sources = [f"{dump.source}/" for dump in report.processes if not dump.counts.named_keepalives]
     ports = (f":{listener.port}/" for listener in process.pprof_listeners)
     return any(port in source for port in ports for source in sources)
-
-
-def _describe_listeners(listeners: Sequence[Listener]) -> tuple[str, list[str]]:
-    """Return the value for --pprof, and a note on what to put in place of HOST or PORT."""
-    first, hosts = listeners[0], {listener.host for listener in listeners}
-    if first.host and not listeners[1:]:
-        return f"{first.host}:{first.port}", []
-    names = [f"{it.host}:{it.port}" if len(hosts) > 1 else str(it.port) for it in listeners]
-    if names[MAX_PORTS:]:
-        names[MAX_PORTS - 1 :] = [f"{len(names) - MAX_PORTS + 1:,} more"]
-    note = f"it listens on {' and '.join(filter(None, [', '.join(names[:-1]), names[-1]]))}"
-    if not first.host:
-        return "HOST:PORT", [f"{note} in another network namespace"]
-    return "HOST:PORT" if len(hosts) > 1 else f"{first.host}:PORT", [note]

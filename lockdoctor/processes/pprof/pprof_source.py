@@ -202,11 +202,10 @@ async def _parse_in_thread(raw: bytes, until: float, *, is_saved: bool) -> Gorou
 
 
 def _unreachable_gap(target: PprofTarget, error: ProcessReadError) -> CoverageGap:
-    url = target.address.display_url
-    why = f"{url}: {error}"
+    why = str(error)
     if error.http_status == HTTPStatus.NOT_FOUND:
-        why = (
-            f"no pprof endpoint at {url} (404). Try another of the process's ports. If none has"
-            " one, import net/http/pprof, or use --pid"
-        )
+        why = "no pprof endpoint (404). If no port has one, import net/http/pprof, or use --pid"
+    # If the name is the whole address, leave the URL out, so that ports can share a reason.
+    if (url := target.address.display_url).removeprefix("http://") != target.name:
+        why = f"{url}: {why}"
     return CoverageGap(what=ProcessPart(target.name), count=None, why=why)

@@ -1,17 +1,23 @@
 """The steps that show what a holder's process is doing."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.process_data import Listener, LocalProcess, SeenReplies
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.holder import describe_source_gaps
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.stack_steps import MAX_STACK_STEPS
 from lockdoctor.output.terminal.show import show_parts
+from lockdoctor.processes.pprof.pprof_source import PprofProcesses, parse_target
+from lockdoctor.runtime.clock import SystemClock
 from tests.support.factories.output import page
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_leak, leaked_sessions
 from tests.support.factories.reports import a_report
+from tests.support.processes.http_server import serving_paths
 
 LOCAL = UserFlags(has_local=True, is_in_project=True)
 ONE_PORT = (Listener(6060, "127.0.0.1"),)
@@ -59,27 +65,43 @@ def test_step_depends_on_the_holders_language(process, commands):
 
 
 @pytest.mark.parametrize(
-    ("listeners", "address", "note"),
+    ("listeners", "addresses", "note"),
     [
-        (ONE_PORT, "127.0.0.1:6060", ""),
-        ((*ONE_PORT, Listener(8080, "127.0.0.1")), "127.0.0.1:PORT", "it listens on 6060 and 8080"),
+        (ONE_PORT, ["127.0.0.1:6060"], ""),
+        ((*ONE_PORT, Listener(8080, "10.0.0.7")), ["127.0.0.1:6060", "10.0.0.7:8080"], ""),
+        ((Listener(6060),), ["HOST:6060"], "it is in another network namespace, so replace HOST"),
         (
-            (*ONE_PORT, Listener(8080, "10.0.0.7")),
-            "HOST:PORT",
-            "it listens on 127.0.0.1:6060 and 10.0.0.7:8080",
-        ),
-        ((Listener(6060),), "HOST:PORT", "it listens on 6060 in another network namespace"),
-        (
-            tuple(Listener(port, "[::1]") for port in range(1, 9)),
-            "'[::1]:PORT'",
-            "it listens on 1, 2, 3, 4, 5 and 3 more",
+            tuple(Listener(port, "[::1]") for port in range(1, 15)),
+            [f"'[::1]:{port}'" for port in range(1, 13)],
+            "2 more ports to try",
         ),
     ],
 )
-def test_port_is_filled_in_only_if_there_is_one_that_is_reachable(listeners, address, note):
+def test_step_tries_up_to_twelve_ports(listeners, addresses, note):
     (step,) = stack_steps(report_with(go(7, listeners)))
 
-    assert (step.command.partition("--local --source . --pprof ")[2], step.note) == (address, note)
+    assert (step.command.split(" --pprof ")[1:], step.note) == (addresses, note)
+
+
+def test_holders_share_one_step_that_names_each_port_once():
+    """Processes can listen on the same port, and --pprof refuses one name twice."""
+    processes = (go(pid, (*ONE_PORT, Listener(pid, "127.0.0.1"))) for pid in (7, 8, 9))
+
+    (step,) = stack_steps(report_with(*processes))
+
+    assert step.command.split(" --pprof ")[1:] == [f"127.0.0.1:{port}" for port in (6060, 7, 8, 9)]
+
+
+def test_ports_without_pprof_share_one_line():
+    with serving_paths({}) as first, serving_paths({}) as second:
+        ports = (f"127.0.0.1:{first.port}", f"127.0.0.1:{second.port}")
+        source = PprofProcesses(list(map(parse_target, ports)), None, SystemClock())
+        gaps = asyncio.run(source.poll(is_last=True)).coverage_gaps
+    report = report_with(go(7), user_flags=replace(LOCAL, pprof=ports), coverage_gaps=gaps)
+
+    (line,) = describe_source_gaps(report)
+
+    assert line.startswith(f"{ports[0]}, {ports[1]}: no pprof endpoint")
 
 
 def test_step_keeps_the_users_flags():
@@ -125,7 +147,9 @@ def test_port_that_served_no_dump_is_not_suggested_again(ports, addresses):
 
 
 def test_processes_of_one_program_are_told_apart():
-    labels = [step.label for step in stack_steps(report_with(go(7), go(8)))]
+    isolated = (Listener(6060),)
+
+    labels = [step.label for step in stack_steps(report_with(go(7, isolated), go(8, isolated)))]
 
     assert labels == ["See what pid 7 is doing", "See what pid 8 is doing"]
 

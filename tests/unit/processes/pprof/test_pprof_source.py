@@ -131,7 +131,7 @@ def test_missing_endpoint_is_a_gap_without_the_password() -> None:
         assert [process.name for process in data.processes] == [f"127.0.0.1:{good.port}"]
         (coverage_gaps,) = data.coverage_gaps
         assert coverage_gaps.what == ProcessPart("sick")
-        assert coverage_gaps.why.startswith(f"no pprof endpoint at {bad.url} (404). Try another")
+        assert coverage_gaps.why.startswith(f"{bad.url}: no pprof endpoint (404).")
         assert not coverage_gaps.is_failure
 
 
