@@ -14,7 +14,13 @@ from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Hold, LockId
-from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
+from lockdoctor.core.model.hold_lengths import (
+    MAX_SHORT_HOLD_S,
+    HoldRecord,
+    PastHold,
+    family_of,
+    order_by_end,
+)
 from lockdoctor.core.model.prior_runs import PriorFinding, PriorRuns
 from lockdoctor.core.model.run_record import FindingSeen
 from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind, first_evidence
@@ -71,8 +77,11 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
         )
     )
     short_holds = first_evidence(report.verdicts, ShortHolds)
-    # If the evidence already gives the lock's own short holds, the usual length would be redundant.
-    usual = None if short_holds and short_holds.is_own else record.usual
+    usual = record.usual
+    # Short holds already give the length. Only long holds of the lock's own family add to those of
+    # similar keys.
+    if usual and short_holds and (short_holds.is_own or usual.at_most_s < MAX_SHORT_HOLD_S):
+        usual = None
     if usual and record.locks != {report.lock.id}:
         usual = replace(usual, has_other_locks=True)
     facts = too_long.count_recurrences(report.lock.id, report.held_s, now), usual

@@ -88,6 +88,18 @@ def test_bare_scan_finds_the_leak_and_its_step_frees_it(incident, leak, flags):
     assert name not in keys_of(incident)
 
 
+@pytest.mark.parametrize("directory", ["/locks/order-", "/app/lock/", "notify/campaign/"])
+@pytest.mark.parametrize("command", ["scan", "show {}"])
+def test_later_run_gives_the_length_of_similar_holds_once(incident, directory, command):
+    hold(incident, f"{directory}1")
+    take_turns(incident, f"{directory}2", f"{directory}3", held_s=1.0)
+    incident.run("scan")
+
+    screen = unwrapped(incident.run(command.format(f"{directory}1")))
+
+    assert screen.count("Similar locks are held for 1s") == 1
+
+
 @pytest.mark.parametrize("leak", LEAKS)
 def test_follow_ups_agree_without_waiting_again(incident, leak):
     name = leak(incident)
