@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import uuid
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.commands.incident import open_incident
+from tests.support.paths import ROOT
 
 TTL_S = 5
 
@@ -126,3 +128,20 @@ def test_login_through_a_proxy_says_once_why_nothing_was_watched(incident, leaks
 
     assert (incident.status, text.count("grpc-proxy")) == (status, 1)
     assert "Expired locks were not checked" in text
+
+
+@pytest.mark.parametrize(("leaks", "status"), [(False, 0), (True, 1)])
+def test_guides_baseline_for_a_shared_session_still_catches_a_leaked_mutex(incident, leaks, status):
+    guide = " ".join((ROOT / "docs/guides/guard.md").read_text().split())
+    (line,) = re.findall(r"Leave that session open, and accept it with `(.+?)`", guide)
+    Path("known").write_text(line)
+
+    def work():
+        shared = incident.cluster.session(60)
+        incident.job("/suite/orders", shared)
+        if leaks:
+            incident.lock("/suite/stock", shared)
+
+    guard(incident, work, "--baseline known")
+
+    assert incident.status == status
