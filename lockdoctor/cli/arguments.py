@@ -66,16 +66,14 @@ def normalize(
 def _rewrite(path: list[str], command: Any, words: Iterator[str]) -> CommandLine:
     """Sort the words into the command's own, global flags, and those that follow `--`."""
     options = {name: param for param in command.params for name in param.opts if name[0] == "-"}
-    args, flags, child = list(path), set[str](), list[str]()
+    args, flags = list(path), set[str]()
     for word in words:
         if word == "--":
-            # Within a child's command line, it is the child's: cargo test -- --nocapture.
-            return CommandLine([*args, "--", *child, *([word] if child else []), *words], flags)
-        # Without `--`, guard's long options have always been accepted after the child's name.
-        is_own = word.startswith("--") and word.partition("=")[0] in options
-        if (child and not is_own) or (path == [_RUNS_A_CHILD] and not word.startswith("-")):
-            child.append(word)
-        elif word in _GLOBAL_FLAGS:
+            return CommandLine([*args, "--", *words], flags)
+        # Every word from the child's name on is the child's, even without `--`.
+        if path == [_RUNS_A_CHILD] and not word.startswith("-"):
+            return CommandLine([*args, "--", word, *words], flags)
+        if word in _GLOBAL_FLAGS:
             flags.add(word)
         elif word == _JSON_FLAG and "--format" in options:
             args += ["--format", "json"]
@@ -84,7 +82,7 @@ def _rewrite(path: list[str], command: Any, words: Iterator[str]) -> CommandLine
             takes_value = word in options and not options[word].is_flag
             if takes_value and (value := next(words, None)) is not None:
                 args.append(value)
-    return CommandLine([*args, "--", *child] if child else args, flags)
+    return CommandLine(args, flags)
 
 
 def _sets_only_connection(args: Sequence[str]) -> bool:

@@ -36,7 +36,7 @@ def normalized(words: list[str]) -> CommandLine:
         ("guard -p /g/ go test -v", "guard -p /g/ -- go test -v"),
         ("guard -q pytest -q --debug --json", "guard -q -- pytest -q --debug --json"),
         ("guard go test -p 1 -count=1", "guard -- go test -p 1 -count=1"),
-        ("guard make test --start-etcd --junit x", "guard --start-etcd --junit x -- make test"),
+        ("guard make test --start-etcd --junit x", "guard -- make test --start-etcd --junit x"),
         ("guard cargo test -- --junit x", "guard -- cargo test -- --junit x"),
         ("guard -p /g/ -- make --junit x", "guard -p /g/ -- make --junit x"),
         ("--endpoints a:1 guard -p /g/ make", "guard --endpoints a:1 -p /g/ -- make"),
