@@ -49,11 +49,12 @@ LONG = f"--max-ttl {TTL_S}s"
 SCAN = f"scan /bench/ --no-history --timeout {TIMEOUT}"
 SNAPSHOT = f"{SCAN} --window 0"
 CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
+QUICK = f"--window 0 --no-history {LONG}"
 CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
 """The minutes at which cron runs each check."""
-ALL_SUSPECT = r"{0:,} leases may be orphaned|{0:,} locks, sampled[\s\S]* suspect\)"
-"""The summary of locks that are all suspect. The second form is 0.10.0's, for `--before`."""
+ALL_SUSPECT = r"{0:,} leases may be orphaned"
 LATER = Path(__file__).with_name("later.py")
+SERVED = Path(__file__).with_name("served.py")
 
 
 class Job(NamedTuple):
@@ -134,6 +135,24 @@ WORKS = {
             Job("first check", f"{CHECK} {LONG}", " lookups={0};"),
         ],
     ),
+    "commands": Work(
+        (10_000, 100_000),
+        _locks,
+        [
+            Job("scan", f"{SNAPSHOT} {LONG}", "{0:,} locks"),
+            Job("check", f"{CHECK} {LONG}", " lookups={0};"),
+            Job("check -o json", f"{CHECK} {LONG} -o json", '"lookups": {0},', history="JSON's"),
+            Job("list", f"list /bench/ --no-history {LONG}", "{0:,} locks"),
+            Job("show", f"show /bench/000000 {QUICK}", "Lock: +/bench/000000"),
+            Job("revoke one", f"revoke /bench/000000 --force --dry-run {QUICK}", "1 key"),
+            Job(
+                "revoke a prefix",
+                f"revoke -p /bench/ --dry-run {QUICK} --timeout {TIMEOUT}",
+                "{0:,} unknown",
+            ),
+            Job("serve", f"serve /bench/ --no-history {LONG}", r"lockdoctor_held.* {0}\.0"),
+        ],
+    ),
     "renewed": Work(
         (1_000, 10_000),
         _renewed,
@@ -197,13 +216,7 @@ WORKS = {
         (30_000, 300_000), _data, [Job("snapshot", f"{SNAPSHOT} {LONG}", "500 locks")]
     ),
 }
-CHECK_IMPORTS = """
-import lockdoctor.cli.main
-try:
-    import lockdoctor.commands.check.runner
-except ModuleNotFoundError:  # --before names a checkout of 0.7.0 or earlier
-    import lockdoctor.check.runner
-"""
+CHECK_IMPORTS = "import lockdoctor.cli.main, lockdoctor.commands.check.runner"
 STARTS = {
     "Python alone": ["-c", "pass"],
     "--version": ["-m", "lockdoctor", "--version"],
@@ -255,7 +268,9 @@ def run_job(job: Job, size: int, checkout: Path, address: str, history: Path) ->
     args = [str(history) if word == "HISTORY" else word for word in job.line.split()]
     if job.beside:
         threading.Timer(2, job.beside, (address, size)).start()
-    program = (str(LATER), str(job.minutes)) if job.minutes else ("-m", "lockdoctor")
+    program: Sequence[str] = (str(LATER), str(job.minutes)) if job.minutes else ("-m", "lockdoctor")
+    if args[0] == "serve":
+        program = (str(SERVED),)
     usage = _python(checkout, *program, *args, "--endpoints", address)
     if not re.search(job.prints.format(size), usage.output):
         raise BenchError(f"{job.line} did not see all of {size}: {usage.output[-1000:]}")
@@ -290,8 +305,9 @@ def cells(job: str, usages: Rounds, tenth: Rounds, before: Path | None) -> Itera
     if before and (job, before) in usages:
         theirs = RunSpread.of(usages[job, before])
         yield f"{theirs.cpu_s.median:.2f} s, {theirs.peak_mb.median:.0f} MB"
-        pairs = zip(usages[job, ROOT], usages[job, before], strict=True)
-        yield f"{Spread.of(own.cpu_s / other.cpu_s for own, other in pairs):.2f}"
+        both = list(zip(usages[job, ROOT], usages[job, before], strict=True))
+        yield f"{Spread.of(own.cpu_s / other.cpu_s for own, other in both):.2f}"
+        yield f"{Spread.of(own.seconds / other.seconds for own, other in both):.2f}"
 
 
 def main() -> None:
@@ -302,9 +318,11 @@ def main() -> None:
     parser.add_argument("--size", type=int, help="measure only this size, and so no growth")
     parser.add_argument("--before", type=Path, help="another checkout, for the same rounds")
     parser.add_argument(
-        "--together", action="store_true", help="run both checkouts at once, on one core (Linux)"
+        "--together",
+        action="store_true",
+        help="run both checkouts at once, on one core (Linux), to compare CPU only",
     )
-    args, out = parser.parse_args(), Console(width=180)
+    args, out = parser.parse_args(), Console(width=200)
     if args.together and "events" in args.works:
         parser.error("with --together, the jobs of `events` would see each other's clients")
     checkouts = [ROOT, args.before] if args.before else [ROOT]
@@ -317,6 +335,7 @@ def main() -> None:
         "growth of CPU, MB (linear: 1)",
         "before",
         "CPU / before",
+        "elapsed / before",
     )
     table = Table(*columns, box=None)
     usages: Rounds = defaultdict(list)

@@ -46,7 +46,7 @@ def test_unknown_leases_raise_bench_error_for_every_client(leases: Leases, tmp_p
             look_up(unknown)
 
 
-@pytest.mark.parametrize("name", ["locks", "checks", "waiters", "findings"])
+@pytest.mark.parametrize("name", ["locks", "commands", "checks", "waiters", "findings"])
 def test_every_job_is_measured_alongside_the_lower_bound(name: str) -> None:
     """`measure` raises if a job does not process its whole workload."""
     usages, _ = measure(WORKS[name], 30, 1, [ROOT])
