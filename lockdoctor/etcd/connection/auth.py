@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any
 
 import grpc.aio
@@ -85,6 +86,8 @@ class Authenticator:
         )
 
 
-def request_metadata(token: str | None) -> list[tuple[str, str]]:
+@lru_cache  # gRPC would convert a list in every lookup (see the CPU time in `make bench`)
+def request_metadata(token: str | None) -> grpc.aio.Metadata:
     """Return the gRPC metadata for a request: the token, if any, and "require a leader"."""
-    return [LEADER_REQUIRED, ("token", token)] if token else [LEADER_REQUIRED]
+    pairs = [LEADER_REQUIRED, ("token", token)] if token else [LEADER_REQUIRED]
+    return grpc.aio.Metadata(*pairs)
