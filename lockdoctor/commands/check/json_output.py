@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 from typing import TextIO
 
 from lockdoctor.commands.check.health import (
@@ -14,16 +13,17 @@ from lockdoctor.commands.check.health import (
 from lockdoctor.commands.check.metrics import ExceededLimit
 from lockdoctor.commands.check.summary import status_line
 from lockdoctor.core.formatting import safe
-from lockdoctor.output.json.report import write_document
+from lockdoctor.output.json.report import report_fields
 from lockdoctor.output.json.values import (
     SCHEMA_VERSION,
     Json,
-    dump_json,
+    Streamed,
     encode_each,
     lease_id_json,
     round_to_ms,
     scalar_json,
     text_and_base64,
+    write_streamed,
 )
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.messages import (
@@ -41,37 +41,30 @@ def write_check_json(check: CheckOutcome, out: TextIO) -> None:
     For one cluster this is the document of `scan` with an added `check` object; a failed check has
     no scan data. For several clusters, their documents are nested under `clusters`.
     """
-    if isinstance(check, ClusterChecks):
-        _write_clusters(check, out)
-    else:
-        _write_cluster(check, out)
+    document = _clusters_json(check) if isinstance(check, ClusterChecks) else _cluster_json(check)
+    write_streamed(document, out)
 
 
-def _write_clusters(checks: ClusterChecks, out: TextIO) -> None:
-    """Write the overall status, then each cluster's full document, worst first."""
-    fields = {
-        "schema_version": SCHEMA_VERSION,
-        "status": checks.health.name.lower(),
-        "summary": status_line(checks),
-        "took_s": round(checks.took_s, 3),
-        "problems": [safe(problem) for problem in checks.problems],
-    }
-    out.write("{\n")
-    out.writelines(f" {dump_json(name)}: {dump_json(value)},\n" for name, value in fields.items())
-    out.write(' "clusters": [')
-    for index, (name, check) in enumerate(checks.worst_first):
-        buffer = io.StringIO()
-        _write_cluster(check, buffer)
-        header = dump_json({"cluster": safe(name), "status": check.health.name.lower()})
-        document = buffer.getvalue().rstrip()
-        # Drop the header's closing brace to splice in the document, which is already JSON text.
-        out.write(f'{"," if index else ""}\n{header[:-1]}, "document": {document}}}')
-    out.write("]\n}\n")
+def _clusters_json(checks: ClusterChecks) -> Streamed:
+    """Return the overall status, then each cluster's full document, worst first."""
+    return Streamed(
+        schema_version=SCHEMA_VERSION,
+        status=checks.health.name.lower(),
+        summary=status_line(checks),
+        took_s=round(checks.took_s, 3),
+        problems=[safe(problem) for problem in checks.problems],
+        clusters=(
+            Streamed(
+                cluster=safe(name), status=check.health.name.lower(), document=_cluster_json(check)
+            )
+            for name, check in checks.worst_first
+        ),
+    )
 
 
-def _write_cluster(check: AnyCheckResult, out: TextIO) -> None:
-    report = None if isinstance(check, FailedCheck) else check.report
-    write_document(report, out, check=_check_json(check))
+def _cluster_json(check: AnyCheckResult) -> Streamed:
+    scan = {} if isinstance(check, FailedCheck) else report_fields(check.report)
+    return Streamed(schema_version=SCHEMA_VERSION, check=_check_json(check), **scan)
 
 
 def _check_json(check: AnyCheckResult) -> Json:

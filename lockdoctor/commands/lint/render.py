@@ -32,7 +32,7 @@ from lockdoctor.lint.messages import (
     format_message,
     format_summary,
 )
-from lockdoctor.output.json.values import Json, dump_json, write_list
+from lockdoctor.output.json.values import Json, Streamed, write_list, write_streamed
 from lockdoctor.output.terminal.layout import Indented, NoWrapText
 from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 
@@ -164,10 +164,10 @@ _FINGERPRINT_KEY = "lockdoctor/v1"
 def write_sarif(report: LintReport, out: TextIO) -> None:
     """Write a SARIF 2.1.0 log with one line per finding. Ignored ones are marked as suppressed."""
     reasons = {id(ignored.finding): ignored.reason for ignored in report.ignored}
-    results = [
-        dump_json(_sarif_result(finding, fingerprint, reasons.get(id(finding))))
+    results = (
+        _sarif_result(finding, fingerprint, reasons.get(id(finding)))
         for finding, fingerprint in fingerprint_findings(report)
-    ]
+    )
     rules = [
         {
             "id": explanation.heading,
@@ -182,13 +182,13 @@ def write_sarif(report: LintReport, out: TextIO) -> None:
         for place, text in describe_gaps(report)
     ]
     invocation = {"executionSuccessful": True, "toolExecutionNotifications": notifications}
-    listed = ",\n".join(results)
-    out.write(
-        f'{{"$schema": "{SARIF_SCHEMA}", "version": "2.1.0", "runs": [{{\n'
-        f'"tool": {{"driver": {dump_json(driver)}}},\n'
-        f'"invocations": [{dump_json(invocation)}],\n'
-        f'"columnKind": "unicodeCodePoints",\n"results": [\n{listed}\n]}}]}}\n'
+    run = Streamed(
+        tool={"driver": driver},
+        invocations=[invocation],
+        columnKind="unicodeCodePoints",
+        results=results,
     )
+    write_streamed(Streamed({"$schema": SARIF_SCHEMA}, version="2.1.0", runs=iter([run])), out)
 
 
 def _sarif_result(finding: Violation, fingerprint: str, ignore_reason: str | None) -> Json:

@@ -9,17 +9,15 @@ as etcdctl prints them, and durations in seconds. null means unknown.
 
 from __future__ import annotations
 
-import base64
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
-from itertools import islice
-from typing import Any, TextIO
+from typing import TextIO
 
 from msgspec.structs import asdict, replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, part_text, reason_text
 from lockdoctor.core.evidence.queue import WaitCycle
-from lockdoctor.core.formatting import printable, safe
+from lockdoctor.core.formatting import safe
 from lockdoctor.core.inference.deadlines import is_usable
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample, padded_hex_id
@@ -37,8 +35,8 @@ from lockdoctor.output.json.processes import local_process_json, process_json, s
 from lockdoctor.output.json.values import (
     SCHEMA_VERSION,
     Json,
+    Streamed,
     alarms_json,
-    dump_json,
     lease_id_json,
     lock_json,
     pick_fields,
@@ -46,6 +44,7 @@ from lockdoctor.output.json.values import (
     scalar_json,
     text_and_base64,
     timestamp_json,
+    write_streamed,
 )
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.messages.cluster_map import describe_instances
@@ -54,68 +53,35 @@ from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.ttl_history import find_keepalive_interval
 
 
-def write_document(report: Report | None, out: TextIO, **more: Json) -> None:
-    """
-    Stream a report as JSON, with one line per lock, session and finding.
-
-    Args:
-        report: None if etcd was not scanned.
-        more: Extra top-level objects, which are written before those of the report.
-    """
-    fragments = _document_fragments(report, more)
-    # Batch the fragments: in containers, each write is often a system call.
-    while chunk := "".join(islice(fragments, 100)):
-        out.write(chunk)
+def write_document(report: Report, out: TextIO) -> None:
+    """Stream a report as JSON, with one line per lock, session and finding."""
+    write_streamed(Streamed(schema_version=SCHEMA_VERSION, **report_fields(report)), out)
 
 
-def _document_fragments(report: Report | None, more: Json) -> Iterator[str]:
-    """Yield the text of the JSON document in fragments, so that it is never all in memory."""
-    yield f'{{\n "schema_version": {SCHEMA_VERSION}'
-    report_fields: Json = {}
-    if report:
-        report_fields = {
-            "run": _run_json(report),
-            "cluster": _cluster_json(report),
-            "server": server_json(report.server_counters),
-        }
-    for name, value in (more | report_fields).items():
-        yield f",\n {dump_json(name)}: {dump_json(value)}"
-    for name, items in _top_level_lists(report) if report else ():
-        yield f",\n {dump_json(name)}: ["
-        for index, item in enumerate(items):
-            yield ",\n  " if index else "\n  "
-            yield from item
-        yield "]"
-    yield "\n}\n"
-
-
-def _top_level_lists(report: Report) -> Iterator[tuple[str, Iterable[Iterable[str]]]]:
-    """
-    Yield each top-level list with its name.
-
-    Each item is an iterable of JSON fragments, because one lock can have 100,000 waiters.
-    """
-    yield "prefixes", _serialize_each(partial(text_and_base64, "prefix"), report.prefixes)
-    yield "locks", _serialize_locks(report)
-    yield "unknown_keys", _serialize_each(_unknown_group_json, report.unknown_groups)
-    yield "sessions", _serialize_each(_session_json, report.sessions)
-    yield "session_groups", _serialize_each(fields_json, report.session_groups)
-    yield "findings", _serialize_each(_verdict_json, report.findings)
-    yield "accepted", _serialize_each(_verdict_json, (found.verdict for found in report.accepted))
-    yield "gone", _serialize_each(_resolved_json, report.resolved)
-    yield "processes", _serialize_each(process_json, report.processes)
-    yield "local_processes", _serialize_each(local_process_json, report.local_processes or ())
-    yield "blocking", _serialize_each(_blocked_lock_json, report.blocking)
-    yield "unseen", _serialize_each(_coverage_gap_json, report.coverage_gaps)
-    instances = zip(report.instances, describe_instances(report), strict=True)
-    yield "instances", _serialize_each(_instance_json, instances)
-    yield "changes", _serialize_each(change_json, report.changes)
-    yield "notes", _serialize_each(note_text, report.notes)
-
-
-def _serialize_each(to_json: Callable[[Any], Any], items: Iterable[Any]) -> Iterator[tuple[str]]:
-    """Convert and serialize each item as a single JSON fragment."""
-    return ((dump_json(to_json(item)),) for item in items)
+def report_fields(report: Report) -> Json:
+    """Return the top-level fields of a report, with iterators as lists, for `write_streamed`."""
+    return {
+        "run": _run_json(report),
+        "cluster": _cluster_json(report),
+        "server": server_json(report.server_counters),
+        "prefixes": map(partial(text_and_base64, "prefix"), report.prefixes),
+        "locks": _expand_locks(report),
+        "unknown_keys": map(_unknown_group_json, report.unknown_groups),
+        "sessions": map(_session_json, report.sessions),
+        "session_groups": map(fields_json, report.session_groups),
+        "findings": map(_verdict_json, report.findings),
+        "accepted": (_verdict_json(found.verdict) for found in report.accepted),
+        "gone": map(_resolved_json, report.resolved),
+        "processes": map(process_json, report.processes),
+        "local_processes": map(local_process_json, report.local_processes or ()),
+        "blocking": map(_blocked_lock_json, report.blocking),
+        "unseen": map(_coverage_gap_json, report.coverage_gaps),
+        "instances": map(
+            _instance_json, zip(report.instances, describe_instances(report), strict=True)
+        ),
+        "changes": map(change_json, report.changes),
+        "notes": map(note_text, report.notes),
+    }
 
 
 def _unknown_group_json(group: UnknownGroup) -> Json:
@@ -179,80 +145,52 @@ def _cluster_json(report: Report) -> Json:
     }
 
 
-def _serialize_locks(report: Report) -> Iterator[Iterable[str]]:
-    """Yield the JSON fragments of each lock in report order, expanding equivalent locks."""
-    templates = {
-        id(group): _LockTemplate(group) for group in report.lock_groups if group.equivalents
+def _expand_locks(report: Report) -> Iterator[Json]:
+    """
+    Yield each lock in report order, expanding equivalent locks.
+
+    Copying their group's fields is faster than converting each lock (`make bench` measures this).
+    """
+    shared = {
+        id(group): _lock_report_json(group) for group in report.lock_groups if group.equivalents
     }
     for lock, group in expand_in_order(report.lock_groups):
-        yield (templates[id(group)].fill(lock),) if group.equivalents else _serialize_lock(group)
+        if group.equivalents:
+            yield _equivalent_json(lock, group, shared[id(group)])
+        else:
+            yield _lock_report_json(group)
 
 
-class _LockTemplate:
-    """
-    The JSON that a group of equivalent locks shares, with placeholders for what differs.
-
-    Filling in the template is faster than serializing each lock (`make bench` measures this).
-    """
-
-    def __init__(self, report: LockReport) -> None:
-        self._report = report
-        self._single_sample_cache: dict[int | None, str] = {}
-        """The JSON of a lease that was sampled once, cached by its remaining TTL."""
-        placeholder = "\0"  # cannot collide: all text in a report is escaped
-        key_fields = dict.fromkeys(("key", "key_base64", "lease"), placeholder)
-        fields = {**_fields_before_waiters(report), "waiters": [], **_fields_after_waiters(report)}
-        fields.update(
-            name=placeholder, name_base64=placeholder, held_about_s=placeholder, holder=placeholder
-        )
-        for verdict in fields["verdicts"]:
-            verdict.update(
-                key_fields, lock=placeholder, lock_base64=placeholder, leases=[placeholder]
-            )
-        self._template = dump_json(fields).replace("%", "%%").replace(dump_json(placeholder), "%s")
-
-    def fill(self, lock: Lock) -> str:
-        """Return the complete JSON object of one lock in the group."""
-        report, holder_key = self._report, lock.keys[0]
-        name, key = _serialize_bytes(lock.name), _serialize_bytes(holder_key.key)
-        lease_id = f'"{padded_hex_id(holder_key.lease_id)}"'
-        holder = (
-            f'{{"key": {key[0]}, "key_base64": {key[1]},'
-            f' "create_revision": {holder_key.create_revision}, "lease": {lease_id},'
-            f" {self._serialize_lease(report.traces[holder_key.lease_id])}"
-        )
-        about_s = round_to_ms(report.estimate_age_s(holder_key))
-        # The values must be in the order in which their placeholders appear in the template.
-        verdicts = (*name, *key, lease_id, lease_id) * len(report.verdicts)
-        return self._template % (*name, "null" if about_s is None else about_s, holder, *verdicts)
-
-    def _serialize_lease(self, trace: RenewalTrace) -> str:
-        """Serialize a lease's fields without the opening brace, to append to the holder's JSON."""
-        if len(trace.samples) > 1:
-            return dump_json(_lease_fields(trace))[1:]
-        remaining_s = _remaining_ttl_s(trace.samples[0])
-        if remaining_s not in self._single_sample_cache:
-            self._single_sample_cache[remaining_s] = dump_json(_lease_fields(trace))[1:]
-        return self._single_sample_cache[remaining_s]
-
-
-def _serialize_bytes(raw: bytes) -> tuple[str, str]:
-    """Serialize bytes as two JSON strings: escaped text, and base64."""
-    return dump_json(printable(raw)), f'"{base64.b64encode(raw).decode()}"'
-
-
-def _serialize_lock(report: LockReport) -> Iterator[str]:
-    """Yield one lock's JSON object in fragments, one per waiter."""
-    # Strip the inner braces of the two halves, and splice the waiters in between them.
-    yield dump_json(_fields_before_waiters(report))[:-1] + ', "waiters": ['
-    for index, waiter in enumerate(report.lock.waiters):
-        yield (", " if index else "") + dump_json(_contender_json(waiter, report))
-    yield "], " + dump_json(_fields_after_waiters(report))[1:]
-
-
-def _fields_before_waiters(report: LockReport) -> Json:
-    lock, age = report.lock, report.age
+def _equivalent_json(lock: Lock, group: LockReport, shared: Json) -> Json:
+    """Return the fields of a group of equivalent locks, with the name, key and lease of one."""
+    name, holder = text_and_base64("name", lock.name), _contender_json(lock.keys[0], group)
+    subject = {
+        "lock": name["name"],
+        "lock_base64": name["name_base64"],
+        "key": holder["key"],
+        "key_base64": holder["key_base64"],
+        "lease": holder["lease"],
+        "leases": [holder["lease"]],
+    }
     return {
+        **shared,
+        **name,
+        "held_about_s": round_to_ms(group.estimate_age_s(lock.keys[0])),
+        "holder": holder,
+        "verdicts": [verdict | subject for verdict in shared["verdicts"]],
+    }
+
+
+MAX_WAITERS_PER_LINE = 100
+"""A longer queue is streamed with a line per waiter, because one lock can have 100,000."""
+
+
+def _lock_report_json(report: LockReport) -> Json:
+    lock, age, activity = report.lock, report.age, report.activity
+    is_watched = activity.watched_s > 0
+    is_long = len(lock.waiters) > MAX_WAITERS_PER_LINE
+    waiters = (_contender_json(waiter, report) for waiter in lock.waiters)
+    fields = {
         **text_and_base64("name", lock.name),
         **text_and_base64("prefix", report.prefix),
         "recipe": lock.recipe.value,
@@ -268,7 +206,16 @@ def _fields_before_waiters(report: LockReport) -> Json:
         "holder": _contender_json(lock.holder, report) if lock.holder else None,
         "foreign_holder": lock.foreign_holder,
         "sharers": [_contender_json(sharer, report) for sharer in lock.sharers],
+        "waiters": waiters if is_long else list(waiters),
+        "queue_is_whole": report.lock.queue_is_whole,
+        "queue_watched_s": round_to_ms(activity.watched_s),
+        **asdict(LockFacts.of(report)),
+        "queue_has_gap": activity.has_gap,
+        "hand_overs": activity.hand_overs if is_watched else None,
+        "gave_up": activity.gave_up if is_watched else None,
+        "verdicts": [_verdict_json(_abridge(verdict, report.lock)) for verdict in report.verdicts],
     }
+    return Streamed(fields) if is_long else fields
 
 
 def _usual_hold_json(usual: HoldBounds | None) -> Json | None:
@@ -278,20 +225,6 @@ def _usual_hold_json(usual: HoldBounds | None) -> Json | None:
         "holds": usual.holds,
         "at_least_s": round_to_ms(usual.shortest_s),
         "at_most_s": round_to_ms(usual.longest_s),
-    }
-
-
-def _fields_after_waiters(report: LockReport) -> Json:
-    activity = report.activity
-    is_watched = activity.watched_s > 0
-    return {
-        "queue_is_whole": report.lock.queue_is_whole,
-        "queue_watched_s": round_to_ms(activity.watched_s),
-        **asdict(LockFacts.of(report)),
-        "queue_has_gap": activity.has_gap,
-        "hand_overs": activity.hand_overs if is_watched else None,
-        "gave_up": activity.gave_up if is_watched else None,
-        "verdicts": [_verdict_json(_abridge(verdict, report.lock)) for verdict in report.verdicts],
     }
 
 

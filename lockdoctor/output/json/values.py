@@ -5,9 +5,12 @@ from __future__ import annotations
 import base64
 import enum
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timezone
+from itertools import chain, islice
 from typing import Any, TextIO
+
+import msgspec.json
 
 from lockdoctor.core.formatting import printable, safe
 from lockdoctor.core.locks.alarms import ClusterAlarm
@@ -19,7 +22,17 @@ SCHEMA_VERSION = 1
 
 Json = dict[str, Any]
 
-dump_json = json.JSONEncoder(allow_nan=False).encode
+
+class Streamed(Json):
+    """A non-empty object that gets a line per field, and a line per item of each iterator in it."""
+
+
+def dump_json(value: Any) -> str:
+    """Return a value as one line of ASCII, which every locale and terminal can show."""
+    try:
+        return msgspec.json.format(msgspec.json.encode(value), indent=0).decode("ascii")
+    except UnicodeError:  # msgspec is several times faster than json, but cannot escape non-ASCII
+        return json.dumps(value, allow_nan=False)
 
 
 def text_and_base64(name: str, raw: bytes | None) -> Json:
@@ -70,14 +83,33 @@ def write_versioned(fields: Json, out: TextIO) -> None:
 
 def write_list(name: str, items: Iterable[Json], out: TextIO, **after: Any) -> None:
     """Write a JSON document with the list `name`, one item per line, then the fields in `after`."""
-    out.write(f'{{\n "schema_version": {SCHEMA_VERSION},\n "{name}": [')
-    out.writelines(
-        f"{',' if index else ''}\n  {dump_json(item)}" for index, item in enumerate(items)
-    )
-    fields = "".join(
-        f",\n {dump_json(field)}: {dump_json(value)}" for field, value in after.items()
-    )
-    out.write(f"]{fields}\n}}\n")
+    write_streamed(Streamed({"schema_version": SCHEMA_VERSION, name: iter(items), **after}), out)
+
+
+def write_streamed(document: Streamed, out: TextIO) -> None:
+    """Write a JSON document while its iterators run, so that it is never all in memory."""
+    fragments = chain(_encode_fragments(document, "\n"), "\n")
+    # Batch the fragments: in containers, each write is often a system call.
+    while chunk := "".join(islice(fragments, 100)):
+        out.write(chunk)
+
+
+def _encode_fragments(value: Any, newline: str) -> Iterator[str]:
+    """Yield a value's JSON text. `newline` includes the indent of the line on which it begins."""
+    inner = f"{newline} "
+    if isinstance(value, Streamed):
+        for index, (name, field) in enumerate(value.items()):
+            yield f"{',' if index else '{'}{inner}{dump_json(name)}: "
+            yield from _encode_fragments(field, inner)
+        yield newline + "}"
+    elif isinstance(value, Iterator):
+        yield "["
+        for index, item in enumerate(value):
+            yield f",{inner}" if index else inner
+            yield from _encode_fragments(item, inner)
+        yield "]"
+    else:
+        yield dump_json(value)
 
 
 def alarms_json(alarms: Iterable[ClusterAlarm] | None) -> list[Json] | None:

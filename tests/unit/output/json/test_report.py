@@ -8,6 +8,8 @@ import json
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from jsonschema import Draft202012Validator, FormatChecker
 
 from lockdoctor.core.evidence.fact import Evidence
@@ -15,7 +17,8 @@ from lockdoctor.core.evidence.renewals import Renewed
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
-from lockdoctor.output.json.report import write_document
+from lockdoctor.output.json.report import MAX_WAITERS_PER_LINE, write_document
+from lockdoctor.output.json.values import Streamed, write_streamed
 from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.kinds import EVIDENCE_KINDS
 from tests.support.factories.report_examples import (
@@ -289,6 +292,24 @@ def test_each_lock_is_written_on_its_own_line() -> None:
     write_document(a_report(*(a_healthy_lock(b"/%d" % n) for n in range(100))), out)
 
     assert sum('"name": "/' in line for line in out.getvalue().splitlines()) == 100
+
+
+@pytest.mark.parametrize("waiters", [MAX_WAITERS_PER_LINE, MAX_WAITERS_PER_LINE + 1])
+def test_queue_is_whole_whether_or_not_it_is_streamed(waiters: int) -> None:
+    (lock,) = render(a_report(a_lock_report(a_lock(waiters=waiters))))["locks"]
+
+    assert len(lock["waiters"]) == waiters
+
+
+@given(st.dictionaries(st.text(), st.lists(st.text(st.characters()) | st.integers()), min_size=1))
+def test_streamed_document_is_ascii_and_parses_to_its_values(lists: dict[str, list[Any]]) -> None:
+    out = io.StringIO()
+    inner = Streamed({name: iter(items) for name, items in lists.items()})
+
+    write_streamed(Streamed(nested=iter([inner]), plain=lists), out)
+
+    assert out.getvalue().isascii()
+    assert json.loads(out.getvalue()) == json.loads(json.dumps({"nested": [lists], "plain": lists}))
 
 
 def test_deadlock_is_reported_once_with_its_cycle_and_blocking_tree() -> None:
