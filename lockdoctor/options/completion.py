@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
@@ -54,7 +51,12 @@ def complete_cluster_name(ctx: typer.Context, incomplete: str) -> list[str]:
 
 
 def strip_completion_help(items: list[Any]) -> list[Any]:
-    """Strip the help from completion items, because typer loads rich to show it in zsh and fish."""
+    """
+    Strip the help from completion items.
+
+    typer renders it with rich, which drops [clusters.NAME] as markup and wraps long lines. fish
+    would offer each continuation line as a completion.
+    """
     for item in items:
         item.help = None
     return items
@@ -75,18 +77,3 @@ def completion_script(words: list[str], variable: str) -> str:
         )
     script = get_completion_script(prog_name="lockdoctor", complete_var=variable, shell=words[0])
     return script.replace(_REGISTRATION, _DEFERRED_REGISTRATION)
-
-
-def patch_zsh_completion(show: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap the callback of --show-completion, so that its script works anywhere in .zshrc."""
-
-    def callback(*values: Any) -> Any:
-        script = io.StringIO()
-        try:
-            with contextlib.redirect_stdout(script):
-                return show(*values)
-        finally:  # the callback exits by raising
-            if text := script.getvalue():  # empty without --show-completion
-                sys.stdout.write(text.replace(_REGISTRATION, _DEFERRED_REGISTRATION))
-
-    return callback

@@ -207,7 +207,7 @@ def test_completion_command_prints_the_script_of_the_named_shell(
 
 
 COMPINIT = "autoload -Uz compinit; compinit -u -D"
-SCRIPT = 'eval "$(lockdoctor --show-completion)"'
+SCRIPT = 'eval "$(lockdoctor completion zsh)"'
 
 
 @pytest.mark.slow
@@ -240,15 +240,3 @@ def test_install_completion_writes_script_to_home(tmp_path: Path) -> None:
 
     assert (done.returncode, done.stderr) == (0, "")
     assert (tmp_path / ".bash_completions" / "lockdoctor.sh").is_file()
-
-
-def test_completion_options_take_one_help_line_each(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("COLUMNS", "80")
-    assert main(["--help"]) == 0
-
-    lines = capsys.readouterr().out.splitlines()
-    at = next(n for n, line in enumerate(lines) if "--install-completion" in line)
-    assert "--show-completion" in lines[at + 1]
-    assert lines[at + 2].lstrip().startswith("-")
