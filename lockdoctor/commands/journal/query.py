@@ -54,7 +54,7 @@ from lockdoctor.remediation.plan.journal_entry import Entry, Intent, OutcomeLine
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.program import name_program
-from lockdoctor.runtime.terminal import write_output, write_result
+from lockdoctor.runtime.terminal import print_message, write_output, write_result
 
 MAX_KEYS = 50
 """The maximum number of keys shown for one entry. The JSON output lists all of them."""
@@ -333,6 +333,9 @@ def list_entries(flags: ListFlags, form: ListFormatFlags, journal: JournalFlags)
     shown = latest[::-1]
     if form.format == OutputFormat.CSV:
         write_output("the list", partial(write_entries_csv, shown))
+        if journal_file.path.exists():  # a host that never revoked anything needs no warning
+            for note in journal_file.notes:  # CSV has no place for them
+                print_message(note)
     else:
         write = partial(write_entries, shown, journal_file.notes, with_values=False)
         parts = render_entry_list(

@@ -58,6 +58,19 @@ def test_json_list_respects_limit_and_omits_values(capsys: pytest.CaptureFixture
     assert "value" not in done["keys"][0]
 
 
+def test_csv_list_warns_only_if_it_skipped_a_damaged_line(
+    path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for journal in (path, path.with_name("not-yet.jsonl")):
+        assert main(["journal", "-o", "csv", "--journal", str(journal)]) == 0
+        assert capsys.readouterr().err == ""
+
+    path.write_text(path.read_text() + "damaged\n")
+
+    assert main(["journal", "-o", "csv"]) == 0
+    assert str(path) in capsys.readouterr().err
+
+
 def test_show_accepts_id_prefix_and_json_has_exact_values(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
