@@ -30,8 +30,6 @@ from lockdoctor.output.messages.holder import is_holder_known
 from lockdoctor.output.messages.situations import (
     RELEASABLE,
     Situation,
-    classify_finding,
-    has_waited,
 )
 from lockdoctor.output.messages.steps import (
     INSPECT,
@@ -111,11 +109,12 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
-    if is_brief and block.members:  # some of its steps would look like a choice among the locks
+    # The steps of a large cycle would not fit, and only some of them would look like our choice.
+    if is_brief and block.members[MAX_NAMED_LOCKS:]:
         return [format_step(Step("Get a step for each lock", rescan_command(block.report)))]
-    steps = list(_list_steps(block, check))
+    steps = _list_steps(block, check)
     if is_brief:
-        return block_lines(block, _select_brief_steps(steps))
+        return block_lines(block, _keep_through_revokes(steps))
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
@@ -130,13 +129,14 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     return [*lines, *login_lines(block), *_describe_write_access(steps, check.report)]
 
 
-def _select_brief_steps(steps: Sequence[Step]) -> Sequence[Step]:
-    """Return the steps up to the revoke; none if there is no revoke."""
-    # Never offer a revoke without the steps before it: the lock may be a healthy job.
-    for index, step in enumerate(steps):
-        if step.is_revoke:
-            return steps[: index + 1]
-    return []
+def _keep_through_revokes(steps: Sequence[Step]) -> Sequence[Step]:
+    """
+    Return the steps up to the last revoke; none if there is no revoke.
+
+    A revoke is never offered without the steps before it, since the lock may be a healthy job. In a
+    cycle, it is never offered without the other write, since each is wrong for the other diagnosis.
+    """
+    return steps[: max((index + 1 for index, it in enumerate(steps) if it.is_revoke), default=0)]
 
 
 def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:
@@ -164,18 +164,18 @@ def _show_step(lock: Lock, report: Report) -> Step:
     return Step(f"If its job takes under {limit}", command)
 
 
-def _list_steps(block: Block, check: CheckResult) -> Iterator[Step]:
+def _list_steps(block: Block, check: CheckResult) -> list[Step]:
     """
-    Yield a finding's steps. If the holder's process is known, a restart follows the revoke.
+    Return a finding's steps. If the holder's process is known, a restart follows the revoke.
 
     Each has a cost: a holder may keep running after a revoke, and a restart ends its other jobs.
     """
-    finding = block.finding
-    for step in block.steps:
-        yield step
-        is_leak = step.is_revoke and classify_finding(finding) in RELEASABLE
-        if is_leak and not has_waited(finding) and is_holder_known(finding, block.report):
-            yield Step("Or restart the holder", text=_describe_restart_cost(block, check))
+    steps, position = list(block.steps), len(_keep_through_revokes(block.steps))
+    if position and block.situation in RELEASABLE and is_holder_known(block.finding, block.report):
+        steps.insert(
+            position, Step("Or restart the holder", text=_describe_restart_cost(block, check))
+        )
+    return steps
 
 
 def _describe_restart_cost(block: Block, check: CheckResult) -> str:

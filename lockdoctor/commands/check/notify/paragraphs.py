@@ -33,6 +33,7 @@ from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.output.messages.findings import (
     build_headline,
+    describe_waits,
     finding_context,
     join_names,
     list_caveats,
@@ -142,7 +143,14 @@ def _write_open(alert: Alert, message: Message) -> Paragraph:
         if finding and message.check:
             context = " ".join(finding_context(drop_sampled_count(finding), message.check.report))
             lines = [context] if context else []
-    return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(alert)} ({tag})")
+    brief = ". ".join(filter(None, (f"{_summarize_open(alert)} ({tag})", _describe_waits(lead))))
+    return Paragraph(label, f"{headline} ({tag})", lines, brief)
+
+
+def _describe_waits(change: Change) -> str:
+    """Say what the holder has waited for. Even a brief entry needs that beside its `revoke`."""
+    finding = change.notification.finding
+    return " ".join(describe_waits(finding.lock)) if finding and finding.lock else ""
 
 
 def _list_caveats(finding: Finding) -> list[str]:
@@ -220,7 +228,8 @@ def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> 
             tag = " (unusually long)" if change.notification.is_outlier else ""
             yield f"  {_summarize(change)}{tag}"
             if change.event is not Event.STILL_OPEN:
-                yield from (f"    {line}" for line in advise(change))
+                lines = (_describe_waits(change), *advise(change))
+                yield from (f"    {line}" for line in lines if line)
         if unnamed := alert.changes[MAX_NAMED_LOCKS:]:
             yield f"  … and {len(unnamed):,} more"
 

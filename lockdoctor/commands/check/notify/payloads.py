@@ -113,7 +113,7 @@ def _needs_person(finding: Finding) -> bool:
     verdict, lock = finding
     if lock is None or verdict.kind is VerdictKind.SELF_DEADLOCK:
         return False
-    return bool(lock.cycle or lock.waits_for or lock.is_in_grace_period)
+    return lock.cycle is not None or lock.has_waited
 
 
 def _sort_worst_first(message: Message) -> list[Change]:

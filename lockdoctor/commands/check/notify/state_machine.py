@@ -166,7 +166,7 @@ def rank_alert(alert: Alert) -> tuple[int, ...]:
     # Sort recurring findings after new ones. The first alert is the mail's headline, and readers
     # learn to ignore the one about a nightly job, so they would miss a new leak listed under it.
     is_recurring = find_recurrence(notification.finding) is not None and not notification.is_outlier
-    return 0, weight, is_recurring
+    return 0, weight, is_recurring, _has_waited(alert.lead)
 
 
 def record_notified(record: AlertRecord, alerts: Sequence[Alert], at: float) -> AlertRecord:
@@ -352,9 +352,16 @@ def _sort_changes(changes: Iterable[Change]) -> list[Change]:
             change.event is Event.OUTLASTED,
             not _is_part_of_cycle(change),  # those may be capped, and must hold back no other lock
             change.notification.rank,
+            not _has_waited(change),
         ),
         reverse=True,  # the sort is stable, so equal findings keep their order
     )
+
+
+def _has_waited(change: Change) -> bool:
+    """Return whether a holder may only be stuck behind another lock, which should come first."""
+    finding = change.notification.finding
+    return finding is not None and finding.lock is not None and finding.lock.has_waited
 
 
 def _is_part_of_cycle(change: Change) -> bool:

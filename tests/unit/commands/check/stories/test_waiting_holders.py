@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from lockdoctor.commands.check.notify import messages
+from tests.support.commands.incident import revoke_steps
 from tests.support.http_sink import http_sink
 
 JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
@@ -18,7 +19,9 @@ CRON_S = 300
 
 
 @pytest.fixture
-def configure(monkeypatch):
+def configure(incident, monkeypatch):
+    incident.run("list /other/")  # with an empty history, the first check would mail an UNKNOWN
+
     def write(text):
         Path("c.toml").write_text(text)
         monkeypatch.setenv("LOCKDOCTOR_CONFIG", "c.toml")
@@ -113,7 +116,7 @@ def test_self_deadlock_keeps_its_revoke_command(incident, configure):
     incident.lock("/shop/cart", incident.lock("/shop/cart/7"))
     run_cron(incident, runs=2)
 
-    assert dict(notify_webhook(incident))["/shop/cart"].startswith("lockdoctor revoke ")
+    assert "--how revoke" in dict(notify_webhook(incident))["/shop/cart"]
 
 
 @pytest.mark.parametrize("is_cycle", [False, True])
@@ -199,3 +202,125 @@ def test_mail_about_many_deadlocks_assigns_their_steps_once(incident, configure,
 
     assert run_cron(incident, runs=2).count("may be deadlocked") == 3
     assert assign_cycles.call_count == 1
+
+
+FAMILY = ("/shop/1", "/shop/2", "/shop/3")
+UNRELATED = ("/shop/cart", LEAK, OTHER_LEAK)
+REQUEST_TIMEOUT_S = 5
+
+
+def serve_requests(incident, requests, *, every_s, minutes, line="check --changes"):
+    """
+    Send requests that time out, as (lock, session), and check every minute while they wait.
+
+    Return what each check has printed.
+    """
+    printed, seconds = [], range(0, minutes * 60, 30)
+    for second in seconds:
+        due = requests if second % every_s == 0 else []
+        for name, session in due:
+            incident.lock(name, session)
+        incident.cluster.clock.advance(REQUEST_TIMEOUT_S)
+        if second % 60 == 0:
+            printed.append(incident.run(line))
+        for name, session in due:
+            incident.unlock(name, session)
+        incident.cluster.clock.advance(30 - REQUEST_TIMEOUT_S)
+    return printed
+
+
+def list_offered(text):
+    """Return the locks that a message's `revoke` steps name, in order."""
+    return [step.split()[2] for step in revoke_steps(text)]
+
+
+@pytest.mark.parametrize("limit", ["", 'max_hold = "2m"\n'], ids=["no limit", "limit"])
+@pytest.mark.parametrize("names", [FAMILY, UNRELATED], ids=["family", "unrelated"])
+def test_one_mail_has_a_step_and_the_wait_of_a_leak_on_each_replica(
+    incident, configure, names, limit
+):
+    configure(SCOPE + limit)
+    sessions = hold(incident, *names)
+    requests = [(name, sessions[other]) for name, other in itertools.permutations(names, 2)]
+
+    (mail,) = filter(None, serve_requests(incident, requests, every_s=30, minutes=13))
+
+    assert sorted(list_offered(mail)) == sorted(names)
+    assert mail.count("Its session has also queued for") == len(names)
+    assert "deadlock" not in mail
+
+
+def test_leak_whose_replica_asks_for_a_jobs_lock_has_its_step_in_every_mail(incident, configure):
+    configure(f'{LIMITS}[notify]\nnotify_repeat = "5m"\n')
+    sessions = hold(incident, JOB, LEAK)
+
+    printed = serve_requests(incident, [(JOB, sessions[LEAK])], every_s=90, minutes=25)
+
+    assert any(printed[:4])
+    assert [list_offered(mail) for mail in printed if mail] == [[LEAK]] * 5
+
+
+def test_chat_has_a_step_for_a_leak_on_each_replica(incident, configure):
+    configure(LIMITS)
+    sessions = hold(incident, *UNRELATED)
+    requests = [(name, sessions[other]) for name, other in itertools.permutations(UNRELATED, 2)]
+
+    with http_sink() as sink:
+        line = f"check --notify {sink.url.replace('http', 'json')}"
+        serve_requests(incident, requests, every_s=30, minutes=5, line=line)
+        (document,) = sink.take()
+
+    assert sorted(list_offered(document["message"])) == sorted(UNRELATED)
+
+
+@pytest.mark.parametrize("names", [FAMILY[:2], UNRELATED[:2]], ids=["family", "unrelated"])
+@pytest.mark.parametrize("waiting", [0, 1])
+def test_lock_whose_holder_waits_for_nothing_comes_first(incident, configure, names, waiting):
+    configure(LIMITS)
+    sessions = hold(incident, JOB, *names)
+    requests = [(JOB, sessions[names[waiting]])]
+
+    (mail,) = filter(None, serve_requests(incident, requests, every_s=30, minutes=5))
+
+    assert list_offered(mail) == [names[1 - waiting], names[waiting]]
+
+
+def test_brief_entries_show_the_wait_beside_each_step(incident, configure):
+    configure(LIMITS)
+    names = [f"/shop/{letter * 4}" for letter in "ghijklmn"]
+    sessions = hold(incident, JOB, *names)
+    requests = [(JOB, sessions[name]) for name in names]
+
+    (mail,) = filter(None, serve_requests(incident, requests, every_s=30, minutes=5))
+
+    assert sorted(list_offered(mail)) == names
+    assert mail.count(f"queued for {JOB}") == len(names)
+
+
+def test_brief_entry_of_a_lock_in_a_cycle_offers_both_writes(incident, configure):
+    configure(f'{SCOPE}max_hold = "7m"\n[[lock]]\nname = "{JOB}"\nmax_hold = "90m"\n')
+    start_cycle(incident, JOB, "/shop/1")
+    hold(incident, "/shop/2")
+    run_cron(incident, runs=2)
+
+    mail = run_cron(incident)
+
+    assert mail.splitlines()[0].endswith("/shop/2 is leaked (another lock)")
+    assert [step.split()[2:5] for step in revoke_steps(mail)[1:]] == [
+        ["/shop/1", "--how", "revoke"],
+        ["/shop/1", "--how", "release"],
+    ]
+
+
+@pytest.mark.parametrize("count", [2, 6])
+def test_second_cycle_in_a_mail_has_its_steps_unless_it_is_large(incident, configure, count):
+    configure(SCOPE)
+    start_cycle(incident, "/shop/1", "/shop/2")
+    start_cycle(incident, *(f"/shop/{number}" for number in range(3, 3 + count)))
+    for _ in range(50):  # so that the first cycle leads the mail
+        incident.lock("/shop/1")
+
+    mail = run_cron(incident, runs=2)
+
+    assert list_offered(mail).count("/shop/3") == (2 if count == 2 else 0)
+    assert ("Get a step for each lock" in mail) is (count == 6)
