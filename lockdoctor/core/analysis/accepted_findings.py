@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import WithinLimit
+from lockdoctor.core.evidence.queue import WaitCycle
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.locks.policy import is_under_prefix
 from lockdoctor.core.model.verdict import (
@@ -69,6 +70,11 @@ class Acceptance(Struct, frozen=True, kw_only=True):
         # The verdict is about keyless leases, which have no name to match.
         if verdict.lock is None:
             return self.verdict in SESSION_VERDICTS
+        # A cycle's finding can move to another lock when a job passes its limit. Its first lock
+        # always stays the same.
+        cycle = verdict.reason
+        if isinstance(cycle, WaitCycle) and self._matches_target(cycle.ring[0].waits_for, b""):
+            return True
         return self._matches_target(verdict.lock.name, verdict.key)
 
     def applies_to(self, lock: Lock) -> bool:

@@ -17,8 +17,9 @@ from lockdoctor.core.evidence.queue import (
     WaitCycle,
 )
 from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Hold, Kind, LockId
+from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import (
@@ -207,7 +208,7 @@ class _WaitAnalyzer:
                 excused.append(CycleNote(_name_locks(cycle), is_excused=True))
                 continue
             blocked = _describe_blocked(self.tree, locks)
-            verdict = self._build_verdict(cycle, blocked)
+            verdict = self._build_verdict(cycle, self._pick_subject(cycle, locks), blocked)
             parts = self._describe_parts(locks) if len(cycle.edges) > 1 else {}
             deadlocks.update({lock: _Deadlock(verdict, parts.get(lock)) for lock in locks})
         return deadlocks, excused[:MAX_CYCLE_NOTES]
@@ -272,9 +273,24 @@ class _WaitAnalyzer:
         limits_s = (self.policy.settings_for(lock.name).declared_limit_s, report.max_hold_s)
         return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 
-    def _build_verdict(self, cycle: Cycle, blocked: Sequence[Evidence]) -> Verdict:
+    def _pick_subject(self, cycle: Cycle, locks: Iterable[LockId]) -> Lock:
+        """
+        Return the lock that a cycle's finding is on, which alerts and mails are named after.
+
+        A job within its limit comes last, after a lock that is named like a leader. Neither gets a
+        `revoke` step.
+        """
+        if not cycle.edges[1:]:
+            return cycle.edges[0].lock
+
+        def rank(lock: LockId) -> tuple[bool, bool]:
+            return self._is_within_own_limit(lock), has_leader_word(lock.name)
+
+        by_name = sorted(locks, key=lambda lock: lock.name)
+        return self.reports[min((cycle.edges[0].lock.id, *by_name), key=rank)].lock
+
+    def _build_verdict(self, cycle: Cycle, subject: Lock, blocked: Sequence[Evidence]) -> Verdict:
         """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
-        first = cycle.edges[0].lock
         edges = tuple(
             CycleEdge(edge.waiter, edge.lock.name, edge.waits_for) for edge in cycle.edges
         )
@@ -295,8 +311,8 @@ class _WaitAnalyzer:
             kind=kind,
             severity=Severity.CRITICAL,
             confidence=Confidence.PROVEN,
-            lock=first.id,
-            key=first.holder.key if first.holder else None,
+            lock=subject.id,
+            key=subject.holder.key if subject.holder else None,
             # Each session once, in order. `behind` is the session that `waiter` waits for.
             leases=tuple(
                 dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))

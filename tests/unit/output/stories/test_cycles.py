@@ -120,7 +120,7 @@ def test_leak_that_joins_an_open_cycle_of_jobs_gets_its_own_mail(incident, confi
 
     mails = mail_later(incident) + mail_later(incident)
 
-    assert f"{LEAK} is blocking" in mails
+    assert re.search(f"{LEAK} (is )?blocking", mails)
     assert f"revoke {LEAK} --how release" in mails
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -324,3 +325,37 @@ def test_second_cycle_in_a_mail_has_its_steps_unless_it_is_large(incident, confi
 
     assert list_offered(mail).count("/shop/3") == (2 if count == 2 else 0)
     assert ("Get a step for each lock" in mail) is (count == 6)
+
+
+def list_deadlock_labels(incident):
+    """Return the `lock` label of each Prometheus series that reports a deadlock."""
+    series = incident.run("check -o prometheus").splitlines()
+    findings = (it for it in series if it.startswith("lockdoctor_lock_finding{"))
+    return [re.search(r'lock="(.*?)"', it)[1] for it in findings if 'verdict="deadlock"' in it]
+
+
+@pytest.mark.parametrize(
+    ("names", "label"),
+    [
+        ((JOB, LEAK), LEAK),
+        ((JOB, "/shop/leader", LEAK), LEAK),
+        ((JOB, "/shop/leader"), "/shop/leader"),
+        ((OTHER_LEAK, LEAK), OTHER_LEAK),
+    ],
+)
+def test_cycle_is_labeled_with_its_first_lock_that_has_a_step(incident, configure, names, label):
+    configure(LIMITS)
+    start_cycle(incident, *names)
+    run_cron(incident)
+    incident.cluster.clock.advance(60)
+
+    assert list_deadlock_labels(incident) == [label]
+
+
+@pytest.mark.parametrize(("lock", "is_accepted"), [(JOB, True), (LEAK, True), (OTHER_LEAK, False)])
+def test_cycle_is_accepted_by_its_first_lock_or_its_label(incident, configure, lock, is_accepted):
+    accept = f'lock = "{lock}"\nverdict = "deadlock"\nreason = "jobs"\nuntil = 2099-01-01\n'
+    configure(f"{LIMITS}[[accept]]\n{accept}")
+    start_cycle(incident, JOB, LEAK)
+
+    assert ("CRITICAL" in run_cron(incident, runs=2)) is not is_accepted
