@@ -10,7 +10,7 @@ from lockdoctor.commands.check.notify.tracking import Observation
 from lockdoctor.core.model.notifications import AlertRecord, ConfirmedRevoke
 from lockdoctor.core.report.findings import LockReport
 from tests.support.factories.checks import a_check_result, a_leak
-from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
+from tests.support.factories.reports import NOON, a_key, a_lock, a_lock_report, a_verdict
 
 LINK = "https://wiki.example.org/stuck_queues"
 REPEAT_S = 4 * 3600.0
@@ -71,7 +71,10 @@ def many_findings() -> AnyCheckResult:
         b"/my-lock/<nightly>*@everyone",
         *(b"/my-lock/job-%d" % number for number in range(10)),
     ]
-    locks = [a_lock(name) for name in names]
+    locks = [
+        a_lock(name, holder=a_key(lock=name, lease_id=0x100 + number))
+        for number, name in enumerate(names)
+    ]
     warnings = [a_lock_report(lock, a_verdict(lock=lock)) for lock in locks]
     return a_check_result(*warnings, a_leak())
 
