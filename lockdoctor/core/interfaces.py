@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from lockdoctor.core.locks.actions import WriteResult
     from lockdoctor.core.locks.alarms import ClusterAlarm
     from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
-    from lockdoctor.core.locks.locks import KeySnapshot, LockKey
+    from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
     from lockdoctor.core.locks.plain_keys import MayMatter
     from lockdoctor.core.locks.progress_page import PageSample
     from lockdoctor.core.model.cached_verdicts import StoredCache
@@ -129,6 +129,14 @@ class Cluster(Protocol):
         After a disconnect, the watch resumes from the last revision seen. If a compaction makes
         that impossible, it yields a WatchGap and continues. With a login through etcd's gRPC proxy,
         it yields only a WatchGap, and ends.
+        """
+
+    async def replay_history(self) -> set[tuple[LeaseId, Hold]] | None:
+        """
+        Return every key that the cluster has ever had, each with every lease that it was on.
+
+        Returns:
+            None if the history is compacted, large or slow, or may not be read. This never raises.
         """
 
     def read_leases(

@@ -7,11 +7,9 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.formatting import display_name, duration, safe
 from lockdoctor.core.locks.actions import Action
-from lockdoctor.core.locks.recipes.companions import list_possible_companions
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.core.write_policy.reasons import CycleNeedsHow, NeedsHow
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.status import LEAKED
-from lockdoctor.remediation.plan.journal_entry import list_unrestorable
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import ApprovedHold, Doubt, RevokePlan, Target
 
@@ -35,6 +33,13 @@ _RISK_TEXTS = {
         "may still be in use: its client may be paused, cut off, or one that never renews"
     ),
 }
+
+_SHARED_SESSION_ENDS = "If the whole process shares it, every later Lock there fails."
+# Before 3.5, Mutex.Lock does not check its own key after it has waited (etcd issue 11456).
+_LOSER = (
+    "Its pending Lock fails too, but not with Go's client 3.4 or the lock service of etcd 3.4:"
+    " restart such a holder."
+)
 
 
 def list_holders(targets: Sequence[Target]) -> Iterator[str]:
@@ -71,28 +76,25 @@ def format_names(names: Sequence[str]) -> str:
 def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     """Yield each doubt about a hold, as the predicate of a sentence."""
     if others := [text for doubt, text in _DOUBT_TEXTS.items() if doubt in hold.doubts]:
-        named = "is named like a leader, and " if hold.is_presumed_leader else ""
+        named = "is named like a leader, and " if hold.is_named_like_leader else ""
         yield f"{named}may be {' or '.join(others)}"
-    if target.is_session_shared and target.action is Action.RELEASE:
-        yield f"is on a shared {name_session([target])}, so only its key is deleted"
-    elif target.replaces_revoke:
-        yield "could not be checked for a shared session, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:
         by_name = "is a lock only by its name, and may be a registration"
         yield by_name if hold.hold.has_lease else "has no lease, and may be data"
     yield from (text for doubt, text in _RISK_TEXTS.items() if doubt in hold.doubts)
+    keeps_session = target.action is not Action.REVOKE and not target.question
     if hold.queued_for:
         awaited = display_name(hold.queued_for.lock)
-        risk = "" if target.action is Action.REVOKE else ", and would go on without this lock"
-        yield f"may only be waiting: its holder has queued for {awaited}{risk}"
+        risk = ", and would go on without this lock" if keeps_session else ""
+        yield f"may only be stuck behind {awaited}: its session has queued for that lock{risk}"
     if (hold.status == LEAKED or hold.is_in_cycle) and hold.max_hold_s is not None:
         is_over = hold.status == LEAKED or (hold.held_at_least_s or 0.0) >= hold.max_hold_s
         limit = _describe_limit(hold.max_hold_s, hold.limit_source)
         yield f"is {'' if is_over else 'not proven '}over {limit}"
-    if hold.is_in_cycle and target.action is not Action.REVOKE:
+    if (hold.is_in_cycle or hold.is_wait_mutual) and keeps_session:
         yield (
-            "is in a cycle of waits. If that is a deadlock, skip this and restart its holder"
-            " instead, or the holder will go on without the lock"
+            "is in a cycle of waits. If that is a deadlock, skip this and restart one of its"
+            " holders instead, or this one will go on without the lock"
         )
     if Doubt.FOREIGN_LIMIT in hold.doubts:
         yield "may be healthy: the config file may be for another cluster"
@@ -113,21 +115,16 @@ def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
 def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
     """Yield the effects of a write, and then what it does to the holders' sessions."""
     yield from list_effects(targets, plan)
-    if ended := list_ended_sessions(targets):
-        yield describe_session_end(ended, is_named=len(targets) > 1)
+    yield from describe_sessions(targets)
 
 
 def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
-    """Yield warnings about the effect on clients, and about values too large to restore."""
+    """Yield warnings about the effect on clients."""
     if any(target.action is Action.QUARANTINE for target in targets):
         yield (
             f"A quarantined key keeps its place in the queue for {duration(plan.quarantine_s)},"
             " and --undo restores it until then."
         )
-    if cut := [key for target in targets for key in list_unrestorable(target.affected_keys)]:
-        names = join_names([display_name(key.key) for key in cut])
-        values = "their values do" if cut[1:] else "its value does"
-        yield f"Once deleted, {names} cannot be restored: {values} not fit in the journal."
     # Warn even if the holder has exited: its child process may still be working, as with `etcdctl
     # lock NAME COMMAND`.
     if any(target.frees_lock for target in targets):
@@ -140,15 +137,18 @@ def _describe_impact_on_holders(plan: RevokePlan) -> str:
     """Return one warning for all of a plan's holders, which may be freed in different ways."""
     holders = [target for target in (*plan.targets, *plan.offered) if target.frees_lock]
     has_several_questions = plan.offered and holders[1:]
-    if len({target.action for target in holders}) == 1 and not has_several_questions:
+    has_one_write = len({it.action for it in holders}) == 1 and not any(
+        it.question for it in holders
+    )
+    if has_one_write and not has_several_questions:
         return describe_client_impact(holders[0])
     text = "This stops no process. If a holder is still working, its lock has two holders."
-    if any(target.action is not Action.REVOKE for target in holders):
+    if any(target.action is not Action.REVOKE and not target.question for target in holders):
         text += " A holder whose lease stays is not notified."
     return text
 
 
-def list_ended_sessions(targets: Sequence[Target]) -> list[Target]:
+def _list_ended_sessions(targets: Sequence[Target]) -> list[Target]:
     """Return the targets that end the session of a holder that may still be running."""
     return [
         target
@@ -174,41 +174,71 @@ def name_session(targets: Sequence[Target]) -> str:
     return "session" if any(hold.has_queue for hold in holds) else "lease"
 
 
-def _has_companion(target: Target) -> bool:
-    """Return whether the lease has a second key of the same hold, such as etcd3-py's counter."""
-    companions = {key for hold in target.holds for key in list_possible_companions(hold)}
-    return any(other.key in companions for other in target.others)
+def describe_sessions(targets: Sequence[Target], *, with_hint: bool = True) -> Iterator[str]:
+    """
+    Yield what the write does to the holders' sessions, or what each write to choose from would do.
+
+    Args:
+        with_hint: False if an earlier question has already mentioned --how release.
+    """
+    names_by_question: dict[NeedsHow, list[str]] = {}
+    for target in targets:
+        if target.question:
+            names_by_question.setdefault(target.question, []).append(format_target_name(target))
+    for question, names in names_by_question.items():
+        subject = f"{'Each of ' if names[1:] else ''}{format_names(names)}" if targets[1:] else "It"
+        yield "\n".join(_describe_choices(subject, question))
+    decided = [target for target in targets if not target.question]
+    if ended := _list_ended_sessions(decided):
+        yield _describe_session_end(ended, is_named=len(targets) > 1, with_hint=with_hint)
+    elif kept := [it for it in decided if it.action is Action.RELEASE and it.lease_id]:
+        yield f"{'Each' if kept[1:] else 'Its'} {name_session(kept)} stays open."
 
 
-def may_suggest_release(ended: Sequence[Target]) -> bool:
-    """Return whether to mention --how release for sessions that are not known to be shared."""
-    # Do not suggest it for a deadlock. The session would survive, and its client would continue as
-    # if it held both locks. Nor suggest it if it would leave a companion key.
-    return bool(ended) and not any(
-        target.is_session_shared or target.verdict in DEADLOCK_VERDICTS or _has_companion(target)
-        for target in ended
+def _describe_choices(subject: str, question: NeedsHow) -> Iterator[str]:
+    """Yield each write that a person may choose, with what goes wrong if it is the wrong one."""
+    is_cycle = isinstance(question, CycleNeedsHow)
+    if is_cycle:
+        yield f"{subject} is in a cycle of waits, where a leak and a deadlock look the same:"
+    else:
+        yield f"{subject} may be held by a leader, so neither write is the default:"
+    harm = (
+        "If it is a deadlock, the holder goes on without the lock."
+        if is_cycle
+        else "A leader is not notified, so there are two until you restart it."
     )
+    yield f"- {question.words[Action.RELEASE]}: Delete only its key. {harm}"
+    if question.may_revoke:
+        ending = _SHARED_SESSION_ENDS if not is_cycle else f"{_SHARED_SESSION_ENDS} {_LOSER}"
+        yield f"- {question.words[Action.REVOKE]}: End its session. {ending}"
+    else:
+        yield "Its lease has other keys. To end the session, skip this and restart the holder."
 
 
-def describe_session_end(ended: Sequence[Target], *, is_named: bool, with_hint: bool = True) -> str:
-    """
-    Describe how revoking the holders' leases affects their sessions.
+def may_suggest_release(targets: Sequence[Target]) -> bool:
+    """Return whether to mention --how release for the sessions that these targets end."""
+    # Not for a deadlock: its client would continue as if it held both locks. Nor if it would leave
+    # a companion key.
+    ended = _list_ended_sessions(targets)
+    return bool(ended) and not any(it.others or it.is_session_shared for it in ended)
 
-    With `is_named`, there are several targets, so a shared session is named by its locks.
-    Without `with_hint`, an earlier question has already mentioned --how release.
-    """
+
+def _describe_session_end(ended: Sequence[Target], *, is_named: bool, with_hint: bool) -> str:
+    """Describe how a revoke affects the holders. With `is_named`, there are several targets."""
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     noun = name_session(ended)
-    if not shared:
-        # Among several targets, "this" could be read as including a lock whose lease stays.
-        which, whose = ("Each revoke", "its") if is_named else ("This", "the")
-        end = f"{which} also ends {whose} holder's etcd {noun}."
-        if not may_suggest_release(ended):
-            return f"{end} If the process reuses that {noun}, every later Lock fails."
+    if shared:
+        whose = f"The holder's {noun}"
+        if is_named:
+            whose = f"{'Each' if shared[1:] else 'The'} {noun} that holds {join_names(shared)}"
+        call = "write" if noun == "lease" else "Lock"
+        return f"{whose} is shared. Revoking ends it, and every later {call} on it fails."
+    # Among several targets, "this" could be read as including a lock whose lease stays.
+    which, whose = ("Each revoke", "its") if is_named else ("This", "the")
+    end = f"{which} also ends {whose} holder's etcd {noun}."
+    if may_suggest_release(ended):
         hint = " If the holder needs it for other locks, use --how release."
         return end + hint if with_hint else end
-    whose = f"The holder's {noun}"
-    if is_named:
-        whose = f"{'Each' if shared[1:] else 'The'} {noun} that holds {join_names(shared)}"
-    call = "write" if noun == "lease" else "Lock"
-    return f"{whose} is shared. Revoking ends it, and every later {call} on it fails."
+    if any(target.guarded for target in ended):  # it waits in a cycle
+        return f"{end} {_SHARED_SESSION_ENDS} {_LOSER}"
+    return f"{end} If the process reuses that {noun}, every later Lock fails."

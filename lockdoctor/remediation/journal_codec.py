@@ -16,7 +16,6 @@ from lockdoctor.remediation.plan.journal_entry import (
     Line,
     OutcomeLine,
     is_value_truncated,
-    truncate_line,
 )
 
 VERSION = 1
@@ -48,11 +47,10 @@ class UnreadableLine(enum.Enum):
 
 def encode_journal_line(line: Line) -> bytes:
     """
-    Encode an intent or an outcome as one line of ASCII JSON, truncating long values.
+    Encode an intent or an outcome as one line of ASCII JSON.
 
     Bytes are in base64, lease IDs are written as etcdctl prints them, and times are in UTC.
     """
-    line = truncate_line(line)
     fields = {"lockdoctor_journal": VERSION, **msgspec.to_builtins(line)}
     fields["at"] = datetime.fromtimestamp(line.at, timezone.utc).isoformat(timespec="microseconds")
     if isinstance(line, Intent):

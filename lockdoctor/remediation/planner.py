@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
-from lockdoctor.core.interfaces import Cluster, StopRequest
+from lockdoctor.core.evidence.coverage import CoverageGapReason
+from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
 from lockdoctor.core.locks.grouping import queue_of_key
@@ -38,6 +37,7 @@ from lockdoctor.output.messages.holder import (
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import RemediationContext, read_keys
+from lockdoctor.remediation.lease_use import HoldCounter, find_waits_in_cycle
 from lockdoctor.remediation.old_holders import HolderIndex
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
@@ -53,7 +53,6 @@ from lockdoctor.remediation.plan.model import (
     Target,
 )
 from lockdoctor.remediation.plan.selection import select_candidates
-from lockdoctor.scan.past.earlier_keys import PLAN_BUDGET, SessionSearch
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
 
@@ -75,20 +74,19 @@ async def plan_revocation(
     offered: list[Target] = []
     refused: list[Refusal] = []
     holders = HolderIndex(report, context.recipes)
-    search = SessionSearch(context.cluster, context.clock, PLAN_BUDGET.max_s, StopRequest())
+    counter = HoldCounter(context.cluster)
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
-        batch = [await _search_session(search, report, selection, one) for one in batch]
         leases = await _read_leases(context.cluster, batch)
         for candidate in batch:
             lease = leases.get(candidate.lease_id)
-            planned = await _plan_candidate(context, report, selection, candidate, lease)
+            planned = await _plan_candidate(context, report, selection, candidate, lease, counter)
             if isinstance(planned, Refusal):
                 refused.append(planned)
             else:
-                planned = replace(planned, work=holders.find_work(planned))
-                (offered if candidate.needs_answer else targets).append(planned)
+                planned = _add_holder(planned, report, candidate, holders)
+                (offered if candidate.needs_answer or planned.question else targets).append(planned)
             if isinstance(planned, Target) or len(refused) > MAX_UNCOUNTED_REFUSALS:
                 room -= 1
     selects_any_kind = selection.is_named or selection.whole_prefix
@@ -111,7 +109,11 @@ async def plan_revocation(
         unclassified=0 if selects_any_kind else report.unclassified.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
-        coverage_gaps=tuple(_list_gaps(report, search, (*targets, *offered))),
+        coverage_gaps=tuple(
+            gap
+            for gap in report.coverage_gaps
+            if gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap)
+        ),
         alarms=alarms,
         empty_prefixes=report.empty_prefixes,
         might_refuse_deletes=(
@@ -120,51 +122,13 @@ async def plan_revocation(
     )
 
 
-async def _search_session(
-    search: SessionSearch, report: Report, selection: Selection, candidate: Candidate
-) -> Candidate:
-    """Find out whether a session is shared, if the scan has not, and that would keep its lease."""
-    # The scan has searched for its ten worst findings, but a plan takes the oldest holds.
-    keys = (contender.queued for contender in candidate.contenders)
-    held = [(key.report, key.key) for key in keys if key.key.hold in report.unsearched_holds]
-    if not held or candidate.is_session_shared or selection.asks_to_end_session(candidate.lease_id):
-        return candidate
-    await search.run(held, report.cluster.revision)
-    return replace(
-        candidate,
-        had_other_keys=any(lease_id == candidate.lease_id for lease_id, _ in search.uses),
-        is_unsearched=not search.searched.issuperset(key.hold for _, key in held),
-    )
-
-
-def _list_gaps(
-    report: Report, search: SessionSearch, targets: Sequence[Target]
-) -> Iterator[CoverageGap]:
-    """Yield what the scan and the planner could not read, as far as it matters to the plan."""
-    in_doubt = {
-        key.hold
-        for target in targets
-        if (target.action is Action.REVOKE or target.replaces_revoke)
-        if not target.is_session_shared
-        for key in target.holds
-    }
-    unsearched = in_doubt & (report.unsearched_holds - search.searched)
-    for gap in report.coverage_gaps:
-        if gap.what is Part.EARLIER_KEYS:
-            why = search.cut_short_by or gap.why
-            affected = unsearched if why is CoverageGapReason.TOO_MANY_LOCKS else in_doubt
-            if affected:
-                yield replace(gap, why=why)
-        elif gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap):
-            yield gap
-
-
 async def _plan_candidate(
     context: RemediationContext,
     report: Report,
     selection: Selection,
     candidate: Candidate,
     lease: Sample | FailedSample | None,
+    counter: HoldCounter,
 ) -> Target | Refusal:
     """Read a candidate's keys again, and return it as a target or a refusal."""
     if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
@@ -175,16 +139,27 @@ async def _plan_candidate(
         fresh = await _read_again(context, candidate, lease, selection)
     except AccessDeniedError as error:
         return candidate.build_refusal(KeysUnseen(str(error)))
+    # Only the default write for a lease's one key depends on its past, and the replay is costly.
+    is_default = selection.action is None and candidate.lease_id not in selection.leases
+    if is_default and len(list_attached_keys(lease)) == 1:
+        fresh = replace(fresh, hold_count=await counter.count_holds(candidate.lease_id))
     fresh = replace(fresh, alarms=report.cluster.alarms or ())
-    planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
-    if isinstance(planned, Refusal):
-        return planned
-    return replace(
-        planned,
+    return approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
+
+
+def _add_holder(
+    target: Target, report: Report, candidate: Candidate, holders: HolderIndex
+) -> Target:
+    """Return a target with what the scan knows about its holder's process."""
+    other = target.alternative
+    target = replace(
+        target,
+        alternative=other and _add_holder(other, report, candidate, holders),
         process=_name_holder(report, candidate),
         logs=tuple(line.text for line in holder_log_lines(report, candidate.lease_id)),
         own_waiters=_count_own_waiters(report, candidate),
     )
+    return replace(target, work=holders.find_work(target))
 
 
 def _name_holder(report: Report, candidate: Candidate) -> str | None:
@@ -232,9 +207,13 @@ async def _read_again(
     """Re-read a candidate's keys, and look up the facts that a scan does not collect."""
     names = [contender.queued.key.key for contender in candidate.contenders]
     attached = list_attached_keys(lease)
-    if selection.action is Action.REVOKE and len(attached) <= selection.max_keys:
-        names += attached
-    keys = await read_keys(context.key_writer, dict.fromkeys(names))
+    # A key-only write needs no other key, unless it is the default and a prompt may offer a revoke.
+    may_revoke = selection.action in {None, Action.REVOKE} and len(attached) <= selection.max_keys
+    others = set(attached) if may_revoke else candidate.companion_keys.intersection(attached)
+    keys = await read_keys(context.key_writer, [*names, *sorted(others)])
+    waits: frozenset[bytes] = frozenset()
+    if may_revoke and others.difference(names):
+        waits = await find_waits_in_cycle(context, candidate.lease_id, keys.values())
     guarded, overwritten = set(), set()
     for contender in candidate.contenders:
         name, facts = contender.queued.key.key, contender.facts
@@ -246,7 +225,11 @@ async def _read_again(
         if is_dated and await _has_changed_hands(context, keys[name]):
             overwritten.add(name)
     return FreshSamples(
-        lease=lease, keys=keys, guarded=frozenset(guarded), overwritten=frozenset(overwritten)
+        lease=lease,
+        keys=keys,
+        waits_in_cycle=waits,
+        guarded=frozenset(guarded),
+        overwritten=frozenset(overwritten),
     )
 
 

@@ -18,14 +18,12 @@ from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.output.messages.findings import HOW_TO_TELL
 from lockdoctor.output.terminal.table import list_shared_directories
 from lockdoctor.remediation.cautions import (
-    describe_session_end,
+    describe_sessions,
     list_doubts,
     list_effects,
-    list_ended_sessions,
     list_holders,
     list_warnings,
     may_suggest_release,
-    name_session,
 )
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
@@ -42,6 +40,8 @@ class Answer(enum.Enum):
     """What the user decided at one prompt."""
 
     CONFIRM = enum.auto()
+    REVOKE = enum.auto()
+    """Of the two writes that a question offers, use the one that ends the session."""
     SKIP = enum.auto()
     SKIP_REST = enum.auto()
 
@@ -53,12 +53,14 @@ _REFUSALS = {
 
 
 class Question(NamedTuple):
-    """A prompt, and the answer that counts as confirmation."""
+    """A prompt, and the answers that count as confirmation."""
 
     prompt: str
     answer: str
     short_answers: Sequence[str] = ()
     """Other accepted answers: the name as the plan's table shows it, without the common prefix."""
+    revoke_answer: str = ""
+    """The answer that confirms a target's alternative instead, if the question offers that."""
 
 
 def can_prompt() -> bool:
@@ -86,6 +88,8 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
             break
         if answer is Answer.CONFIRM:
             confirmed += group
+        elif answer is Answer.REVOKE:
+            confirmed += filter(None, (target.alternative for target in group))
     if not confirmed:
         prompts.write(f"{NOTHING_CHANGED}\n")
     elif groups[1:]:
@@ -117,12 +121,15 @@ def ask(question: Question, answers: TextIO, prompts: TextIO) -> Answer:
         line = read_answer(prompt, answers, prompts)
         if line.strip() in (question.answer, *question.short_answers):
             return Answer.CONFIRM
+        if question.revoke_answer and line.strip() == question.revoke_answer:
+            return Answer.REVOKE
         if not line.endswith("\n"):  # Ctrl-D, which leaves the cursor on the prompt's line
             prompts.write("\n")
             return Answer.SKIP_REST
         if refusal := _REFUSALS.get(line.strip().lower()):
             return refusal
-        prompt = f"No match. Press Enter to skip, or type {question.answer} to confirm: "
+        expected = " or ".join(filter(None, (question.answer, question.revoke_answer)))
+        prompt = f"No match. Press Enter to skip, or type {expected} to confirm: "
 
 
 def read_answer(prompt: str, answers: TextIO, prompts: TextIO) -> str:
@@ -175,16 +182,17 @@ def _build_series(
     """Return the cautions that apply to every group, and a question with the rest for each."""
     effects = [list(list_effects(group, plan)) for group in groups]
     common = [text for text in effects[0] if all(text in own for own in effects)]
-    hinted = (group for group in groups if may_suggest_release(list_ended_sessions(group)))
+    hinted = (group for group in groups if may_suggest_release(group))
     first_hinted = next(hinted, None)
     questions = []
     for number, (group, own) in enumerate(zip(groups, effects, strict=True), start=1):
         cautions = [
             *list_doubts(group),
             *(text for text in own if text not in common),
-            *_describe_sessions(group, with_hint=group is first_hinted),
+            *describe_sessions(group, with_hint=group is first_hinted),
         ]
-        if len(group) == 1 and cautions:  # each begins with "It", so they read as one paragraph
+        # Each begins with "It", so they read as one paragraph. A choice of writes is a list.
+        if len(group) == 1 and cautions and not group[0].question:
             cautions = [" ".join(cautions)]
         heading = f"[{number}/{len(groups)}] {_build_heading(group)}"
         questions.append(_build_question(group, [heading, *list_holders(group), *cautions], plan))
@@ -192,24 +200,19 @@ def _build_series(
     return [*_say_how_to_tell(plan), *common, how_to_answer], questions
 
 
-def _describe_sessions(targets: Sequence[Target], *, with_hint: bool) -> Iterator[str]:
-    """Yield whether the holders' sessions end. `list_doubts` covers a shared one that stays."""
-    first, *others = targets
-    if ended := list_ended_sessions(targets):
-        yield describe_session_end(ended, is_named=bool(others), with_hint=with_hint)
-    elif first.action is not Action.REVOKE and first.lease_id and not first.is_session_shared:
-        yield f"{'Each' if others else 'Its'} {name_session(targets)} stays."
-
-
 def _wrap(lines: Sequence[str]) -> str:
     wrapper = textwrap.TextWrapper(terminal_width(), break_long_words=False, break_on_hyphens=False)
-    return "".join(f"{wrapper.fill(line)}\n" for line in lines)
+    return "".join(f"{wrapper.fill(line)}\n" for text in lines for line in text.splitlines())
 
 
 def _build_question(targets: Sequence[Target], lines: Sequence[str], plan: RevokePlan) -> Question:
     """Build a question that shows some lines, and asks for a name, a lease ID or a number."""
     opening = f"{_wrap(lines)}Press Enter to skip, or type"
     first = targets[0]
+    if first.question:
+        words = [first.question.words[action] for action in first.question.list_actions()]
+        prompt = f"{opening} {' or '.join(words)}: "
+        return Question(prompt, words[0], revoke_answer="".join(words[1:]))
     lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
     if targets[1:] or not (lock or first.lease_id):
         return Question(f"{opening} {len(targets)} to confirm: ", str(len(targets)))

@@ -251,7 +251,7 @@ class RunHistory:
             record,
             endpoint=request.cluster_name or record.endpoint,
             addresses=request.addresses,
-            shared=tuple(list_shown_sharing(report.lock_groups, data)),
+            shared=tuple(list_shown_sharing(report.lock_groups)),
             expiries_before=self.expiries_before,
             expiries_after=self.expiries_after,
         )

@@ -225,9 +225,7 @@ def _drop_unusable_history(flags: _Flags, config: Config) -> _Flags:
 
 def with_revoke_settings(policy: Policy) -> Policy:
     """Return the policy with the stricter settings of `revoke`, whose verdicts lead to writes."""
-    return replace(
-        policy, longer_limit_wins=True, min_deadlock_s=MIN_WAIT_AGE_S, details_named_locks=True
-    )
+    return replace(policy, longer_limit_wins=True, min_deadlock_s=MIN_WAIT_AGE_S)
 
 
 def prepare_interactive_run(

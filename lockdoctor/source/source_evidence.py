@@ -19,7 +19,6 @@ from lockdoctor.core.evidence.code import (
 from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit
-from lockdoctor.core.evidence.shared_sessions import SharingUnchecked
 from lockdoctor.core.locks.locks import Lock, LockId, Recipe
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.code_list import CodeList
@@ -81,9 +80,7 @@ class Source:
 
     def add_evidence(self, report: Report) -> Report:
         """Return the report with lint's evidence. A run stores some of that, and reads no file."""
-        if self._gaps:
-            return replace(report, lock_groups=tuple(map(_mark_unchecked, report.lock_groups)))
-        if self._sessions is None:
+        if self._gaps or self._sessions is None:
             return report
         self._owners = Owners(report, self._sessions)
         return add_lint_evidence(report, self._owners)
@@ -144,14 +141,6 @@ class Source:
             is_traced=any(isinstance(fact, CodeAnswer) for fact in verdict.evidence),
             needs_text_search=_needs_text_search(lock.lock, verdict, self._callers),
         )
-
-
-def _mark_unchecked(lock: LockReport) -> LockReport:
-    """Note that lint might have shown a suspect's session to be shared, so `revoke` keeps it."""
-    verdict = find_holder_verdict(lock)
-    if verdict is None or first_evidence(lock.verdicts, SharingUnchecked):
-        return lock
-    return replace_verdict(lock, verdict, verdict.with_evidence(SharingUnchecked()))
 
 
 def _list_leaking_languages(report: Report) -> set[str]:

@@ -8,7 +8,6 @@ from lockdoctor.core.evidence import (
     leads,
     processes,
     renewals,
-    shared_sessions,
     short_holds,
 )
 from lockdoctor.core.evidence import coverage as coverage_gaps
@@ -37,7 +36,6 @@ NEVER: dict[Sentence, str] = {
     leads.CodeCallers: _PROCESSES,
     leads.CodeMentions: _PROCESSES,
     leads.SharedSession: _PROCESSES,
-    shared_sessions.SharingUnchecked: _PROCESSES,
     processes.KeptAliveFrom: _ADDRESSES,
     processes.WrittenFrom: _ADDRESSES,
     processes.OpenerEnded: _PROCESSES,
@@ -72,7 +70,6 @@ NEVER: dict[Sentence, str] = {
     notes.KeyIsData: "no world names a key",
     str: "an adapter's own message: the fake cluster has none",
     Advice.NOTHING_TO_DO_LEASE_ENDED: "a report leaves out sessions that have ended",
-    Part.EARLIER_KEYS: "only the scan for a plan reports it; tests/unit/remediation has some",
     Part.KEYS_AT_END: "the fake cluster answers every read of keys",
     keys.QueueCut: "every world is scanned whole; tests/unit/core cuts queues",
     UndeterminedReason.QUEUE_CUT: "as QueueCut",

@@ -226,6 +226,10 @@ class ShiftedCluster:
         snapshot = await self._cluster.oldest_keys(prefix, revision, limit, keys_only=keys_only)
         return snapshot and self._shifted(snapshot)
 
+    async def replay_history(self):
+        """List every key that was ever written."""
+        return await self._cluster.replay_history()
+
     async def leases(self) -> LeaseList:
         """List the leases."""
         return self._shifted(await self._cluster.leases())

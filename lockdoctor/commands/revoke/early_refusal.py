@@ -2,7 +2,7 @@
 Detect when `revoke LOCK --yes` is certain to refuse, so that it need not keep sampling.
 
 Without --force or --verdict, the command frees only a confirmed leak, a stalled holder or a
-deadlocked holder. The first two require a configured limit. A deadlock requires a second key on the
+self-deadlock. The first two require a configured limit. The third requires a second key on the
 holder's lease. One sample is enough to show that there is neither a limit nor a second key.
 """
 

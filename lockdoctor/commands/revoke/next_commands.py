@@ -17,7 +17,9 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.config.user_flags import format_limit_flags
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.core.write_policy import reasons
@@ -26,14 +28,16 @@ from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     Flags,
     FlagValue,
-    Target,
     build_command,
     is_nameable,
     revoke_command,
     scan_command,
     show_name_command,
 )
-from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan
+from lockdoctor.output.messages.suggested_commands import (
+    Target as Argument,
+)
+from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan, Target
 
 MAX_NAMED_KEYS = 10
 """The maximum number of keys that one suggested command names."""
@@ -82,9 +86,9 @@ class RevokeSuggestions(Struct, frozen=True):
     flags: RevokeFlags = _DEFAULTS
     user_flags: UserFlags = NO_USER_FLAGS
 
-    def override_refusal(self, refusal: Refusal) -> str | None:
+    def override_refusal(self, refusal: Refusal, how: Action | None = None) -> str | None:
         """Return a command that overrides a refusal for just that target; None if none is safe."""
-        changes = self._keep_if_shared([refusal])
+        changes: dict[str, FlagValue] = {"--how": how.value} if how else {}
         # The new command names the target instead of using --whole-prefix. That flag had the effect
         # of --force, so add --force.
         if self.flags.whole_prefix:
@@ -118,21 +122,19 @@ class RevokeSuggestions(Struct, frozen=True):
         is_status_safe = all(lock.may_be_suggested for lock in left_alone if lock.has_selector)
         if by_status := [lock for lock in suggested if lock.has_selector and is_status_safe]:
             flags: Flags = {"--verdict": sorted({lock.status for lock in by_status})}
-            yield self._build_revoke(
-                {**flags, **self._keep_if_shared(by_status)}, count=len(by_status)
-            )
+            yield self._build_revoke(flags, count=len(by_status))
         others = (lock for lock in suggested if not (lock.has_selector and is_status_safe))
         if named := [lock for lock in others if len(lock.key) <= MAX_NAME_BYTES][:MAX_NAMED_KEYS]:
             names = {lock.key: None if self.flags.force else _find_name(lock) for lock in named}
             keys = [key for key, name in names.items() if name is None]
-            flags = {"--lock-key": keys, **reasons.PROMPT_FLAGS, **self._keep_if_shared(named)}
+            flags = {"--lock-key": keys, **reasons.PROMPT_FLAGS}
             yield self._build_revoke(flags, list(filter(None, names.values())), count=len(named))
 
     def ask_about_cycle(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield a command for each lock in a cycle. Any may be a job, so none keeps --force."""
         for lock in left_alone[:MAX_NAMED_KEYS]:
             if lock.may_be_suggested and lock.is_in_cycle and (name := _find_name(lock)):
-                flags = {"--force": None, **reasons.PROMPT_FLAGS, **self._keep_if_shared([lock])}
+                flags = {"--force": None, **reasons.PROMPT_FLAGS}
                 yield self._build_revoke(flags, [name])
 
     def inspect_as_lock(self, refusal: Refusal) -> str | None:
@@ -145,18 +147,26 @@ class RevokeSuggestions(Struct, frozen=True):
         flags = {"--kind": "lock", **self._pick_flags(_HISTORY_FLAGS)}
         return show_name_command(name, self.user_flags.without("--journal"), flags)
 
-    def _keep_if_shared(self, targets: Sequence[LeftAlone | Refusal]) -> dict[str, FlagValue]:
-        """Return `--how release` if a suggested command would otherwise end a shared session."""
-        is_shared = any(target.is_session_shared for target in targets)
-        return {"--how": "release"} if is_shared and self.flags.how == _DEFAULTS.how else {}
-
     def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""
         return self._repeat_with({"--max": total})
 
-    def keep_sessions(self) -> str | None:
-        """Return this command with --how release; None if it executes a saved plan."""
-        return None if self.flags.from_plan else self._repeat_with({"--how": "release"})
+    def end_session(self, target: Target) -> str:
+        """Return the command that frees a target's hold by revoking its lease."""
+        first = target.approved_holds[0]
+        flags = {**_NO_OTHER_TARGETS, "--how": Action.REVOKE.value, **reasons.PROMPT_FLAGS}
+        # With --force, the lock's name could select a healthy new holder by then.
+        is_exact = self.flags.force or self.flags.whole_prefix or not first.is_holder
+        if is_nameable(first.lock.name) and not (is_exact or target.approved_holds[1:]):
+            return self._build_revoke(flags, [first.lock.name])
+        return self._build_revoke(
+            {**flags, "--force": self.flags.force or self.flags.whole_prefix}, [target.lease_id]
+        )
+
+    def revoke_keyless_lease(self, lease_id: LeaseId) -> str:
+        """Return the command that asks about a lease whose last key was just deleted."""
+        user_flags = replace(self.user_flags, limits=NO_USER_FLAGS.limits)
+        return revoke_command(user_flags, [lease_id], self._pick_flags(_HISTORY_FLAGS))
 
     def offer_idle_sessions(self, total: int) -> str:
         """Return a command that prompts for all kept-alive keyless leases, and selects no locks."""
@@ -222,7 +232,7 @@ class RevokeSuggestions(Struct, frozen=True):
         return self._build_revoke(changes, list(map(os.fsencode, self.flags.target)))
 
     def _build_revoke(
-        self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0
+        self, changes: Flags, targets: Sequence[Argument] = (), *, count: int = 0
     ) -> str:
         """
         Return this run's `revoke` command with some flags changed.

@@ -33,7 +33,7 @@ class CommonFlags:
     how: str | None = option(
         "--how ACTION",
         "revoke the lease, release only the key, or quarantine it, which can be undone"
-        " (default revoke; release on a shared session).",
+        " (default release; revoke if the lease has served only this hold).",
         **choices(Action.REVOKE.value, Action.RELEASE.value, Action.QUARANTINE.value),
     )
     verify_s: float | None = option(
@@ -77,7 +77,7 @@ class OverrideFlags:
     heading: ClassVar[str] = "Safety overrides (not implied by --yes)"
     force: bool = option(
         "--force --even-if-healthy",
-        "Revoke named targets whatever their status, with the other keys on their lease.",
+        "Free named targets whatever their status, and let --how revoke delete other keys.",
         False,
     )
     outside_keys: bool = option(

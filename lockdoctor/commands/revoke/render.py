@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from rich.console import RenderableType
@@ -28,6 +29,7 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.reasons import (
     REVOKES_WHEN_FULL,
     InGracePeriod,
+    NeedsHow,
     NotFlagged,
 )
 from lockdoctor.output.lock_facts import format_waiters
@@ -50,7 +52,6 @@ from lockdoctor.output.terminal.table import (
 )
 from lockdoctor.remediation.cautions import (
     list_doubts,
-    list_ended_sessions,
     list_holders,
     list_warnings,
     name_session,
@@ -88,6 +89,8 @@ from lockdoctor.remediation.plan.model import (
 MAX_REFUSALS = 10
 MAX_KEYS = 10
 """The maximum number of keys listed for one lease."""
+MAX_SESSION_STEPS = 3
+"""The maximum number of kept sessions that get a command of their own."""
 MAX_KEYLESS_ROWS = 10
 """If a plan has more keyless leases than this, its table shows one row per status instead."""
 
@@ -142,7 +145,7 @@ def render_revoke_plan(
         [Text(plan.reuse_note)] if plan.reuse_note else [],
         [Text(f"Not read: {note}") for note in unread_notes],
         *([Text(caution)] for caution in list_warnings(unasked, plan)),
-        list(_render_keep_session(targets, commands)),
+        list(_render_end_session(targets, commands)),
     ]
     for index, block in enumerate(filter(None, blocks)):
         if index:
@@ -279,19 +282,21 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
 def _describe_deletions(target: Target, plan: RevokePlan) -> str:
     """Return the DELETES column for a target: how many keys its action deletes, and when."""
     keys = count(len(target.affected_keys), "key")
+    if target.question and target.alternative:
+        return "you choose"
     if target.action is Action.QUARANTINE:
         return f"{keys} after {duration(plan.quarantine_s)}"
     if target.action is Action.RELEASE and target.lease_id:
         return f"{keys} (lease stays)"
     hold, *more = target.approved_holds
-    if more or (target.others and target.action is Action.REVOKE):
+    if more or target.others:
         return keys
     return f"{keys} ({'the lock' if hold.is_holder else 'a waiter'})"
 
 
 def _render_other_keys(target: Target) -> Parts:
     """Render the keys that a target deletes, if they are not obvious from its table row."""
-    others = target.others if target.action is Action.REVOKE else ()
+    others = target.others
     keys = [*(hold.hold for hold in target.approved_holds if _has_unexpected_key(hold)), *others]
     if not keys:
         return
@@ -312,7 +317,9 @@ def _render_kept_keys(targets: Sequence[Target]) -> Parts:
     # The locks of one lease can be separate targets. Those have their own rows in the table.
     shown = {key.key for target in targets for key in target.holds}
     for target in targets:
-        if kept := [key for key in target.kept if key not in shown]:
+        # The prompt names the waits of a hold in a cycle, with the write that deletes them.
+        stay = () if target.question and target.alternative else target.kept
+        if kept := [key for key in stay if key not in shown]:
             yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
             yield from (indented(display_name(key)) for key in kept[:MAX_KEYS])
             shown.update(kept)
@@ -339,10 +346,14 @@ def _render_refusal(refusal: Refusal, commands: RevokeSuggestions) -> Parts:
     yield Text.assemble((label, "bold yellow"), f": {', '.join(names)}")
     if line := commands.inspect_as_lock(refusal):
         yield indented(f"{refusal.reasons[0].sentence()} If it is a lock:")
-    else:
-        yield indented(format_refusal_reasons(refusal.reasons))
-        line = commands.override_refusal(refusal)
-    if line:
+        yield NoWrapText(f"    {line}")
+        return
+    yield indented(format_refusal_reasons(refusal.reasons))
+    if choice := next((it for it in refusal.reasons if isinstance(it, NeedsHow)), None):
+        lines = ((how, commands.override_refusal(refusal, how)) for how in choice.list_actions())
+        if steps := [Step(choice.labels[how], line) for how, line in lines if line]:
+            yield StepList(steps)
+    elif line := commands.override_refusal(refusal):
         yield NoWrapText(f"    {line}")
 
 
@@ -389,17 +400,15 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         yield NoWrapText(f"  {commands.offer_idle_sessions(selected + plan.idle_sessions)}")
 
 
-def _render_keep_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
-    """Render the advice on keeping a shared session, if the plan would end one."""
-    shared = [target for target in list_ended_sessions(targets) if target.is_session_shared]
-    if not shared:
-        return
-    purpose = f"To keep the shared {name_session(shared)}"
-    if (command := commands.keep_sessions()) is None:
-        yield Text(f"{purpose}, make a plan with --how release.", style="bold yellow")
-    else:
-        yield Text(f"{purpose}:", style="bold yellow")
-        yield NoWrapText(f"  {command}")
+def _render_end_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
+    """Render the commands that would revoke the leases that the plan keeps."""
+    kept = [target for target in targets if target.alternative and not target.question]
+    for target in kept[:MAX_SESSION_STEPS]:
+        of = f" of {format_target_name(target)}" if targets[1:] else ""
+        yield Text(f"To end the {name_session([target])}{of} too, if it serves nothing else:")
+        yield NoWrapText(f"  {commands.end_session(target)}")
+    if more := len(kept[MAX_SESSION_STEPS:]):
+        yield Text(f"The same works for {count(more, 'more lock')}.")
 
 
 def render_target_result(
@@ -421,12 +430,18 @@ def render_target_result(
         bool(target.approved_holds) or result.result is not Result.DONE
     )
     line = Text(f"{format_target_name(target)}: " if is_named else "", style="bold")
-    yield Text.assemble(line, _render_outcome(result))
+    is_kept = target.action is Action.RELEASE and result.result is Result.DONE and not is_named
+    keys = "keys" if target.affected_keys[1:] else "key"
+    headline = f"Deleted the {keys} of {format_target_name(target)}." if is_kept else ""
+    yield Text.assemble(line, _render_outcome(result, headline))
     for queue in result.queues:
         if will_watch and queue.handover:
             continue
         sentence = describe_new_holder(queue, target, is_named=len(result.queues) > 1)
         yield indented(sentence) if is_named else Text(sentence)
+    if is_kept and target.lease_id and not target.has_exited:
+        noun = name_session([target])
+        yield Text(f"Its {noun} stays open, since the process may use it for other locks.")
     if result.undo_until is not None and result.entry_id is not None:
         yield NoWrapText(f"  To undo it:  {commands.undo(result.entry_id)}")
 
@@ -452,9 +467,9 @@ def render_handovers(handovers: Sequence[Handover], plan: RevokePlan, stopped: s
         yield Text(f"{subject} may be working, or be {ABANDONED_WAITER}.", style="yellow")
 
 
-def _render_outcome(result: ActionResult[AnyTarget]) -> Text:
+def _render_outcome(result: ActionResult[AnyTarget], headline: str = "") -> Text:
     style = "" if result.is_successful else RESULT_STYLES[result.result]
-    line = Text(describe_action_result(result, names_entry=True), style=style)
+    line = Text(describe_action_result(result, names_entry=True, headline=headline), style=style)
     if result.unrecorded:
         line.append(f"\n{describe_unrecorded_outcome(result.unrecorded)}", style="bold red")
     return line
@@ -485,13 +500,27 @@ def render_revoke_summary(
         yield Text(restart[0], style="bold")
         yield from map(indented, restart[1:])
     touches_locks = any(result.target.approved_holds for result in report.results)
-    steps = []
+    steps = list(_list_keyless_lease_steps(report, commands))
     if touches_locks and plan.prefixes and commands.flags.verify_s is None:
-        steps = [Step("Check the result", line) for line in commands.check_result(plan, last_scan)]
+        steps += [Step("Check the result", line) for line in commands.check_result(plan, last_scan)]
     if line := commands.monitor(unmonitored):
         steps.append(Step("Watch from cron", line))
     if steps:
         yield StepList(steps)
+
+
+def _list_keyless_lease_steps(
+    report: RemediationReport, commands: RevokeSuggestions
+) -> Iterator[Step]:
+    """Yield a step for each lease that was left keyless. No later scan links it to its lock."""
+    left = (result.target for result in report.results if result.leaves_keyless_lease)
+    for target in islice((target for target in left if not target.has_exited), MAX_NAMED_KEYS):
+        noun = name_session([target])
+        which = (
+            f"the {noun} of {format_target_name(target)}" if report.results[1:] else f"that {noun}"
+        )
+        command = commands.revoke_keyless_lease(target.lease_id)
+        yield Step(f"If {which} has leaked too", command, "asks first")
 
 
 def render_verification(report: RemediationReport) -> Parts:

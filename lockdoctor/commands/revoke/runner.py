@@ -123,9 +123,9 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
         for value in flags.verdict
         if value not in _STATUS_BY_FLAG_VALUE
     )
+    how = flags.how or (Action.REVOKE.value if flags.outside_keys else None)
     return Selection(
-        action=Action(flags.how or Action.REVOKE),
-        keeps_shared_sessions=not (flags.how or flags.outside_keys),
+        action=Action(how) if how else None,
         leases=tuple(lease for lease, _ in leases),
         lease_arguments=leases,
         names=tuple(
@@ -215,9 +215,9 @@ def build_revoke_scan_request(
 
 def validate_flags(selection: Selection, flags: RevokeFlags) -> None:
     """Raise ConfigError for flags that contradict each other."""
+    action = None if selection.action is Action.REVOKE else selection.action
     selects_targets = (
-        replace(selection, caller=Caller.SCRIPT, keeps_shared_sessions=False) != Selection()
-        or flags.selects_keys
+        replace(selection, caller=Caller.SCRIPT, action=action) != Selection() or flags.selects_keys
     )
     for flag, value in (("--from-plan", flags.from_plan), ("--undo", flags.undo)):
         if value is not None and selects_targets:
@@ -422,54 +422,47 @@ def _confirm_and_execute(
 def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_prefixes: bool) -> str:
     """Return the message that says why a plan was not executed, and how to execute it."""
     text = NOTHING_CHANGED
-    may_suggest_yes = not any(
-        hold.may_be_blocked_worker
-        for target in (*plan.targets, *plan.offered)
-        for hold in target.approved_holds
-    )
+    targets = (*plan.targets, *plan.offered)
+    is_blocked = any(hold.may_be_blocked_worker for it in targets for hold in it.approved_holds)
+    # No flag lets a script choose as the prompt would, or delete a companion key alone.
+    needs_person = any(it.question or (it.needs_how_in_script and it.others) for it in targets)
+    may_suggest_yes = not (is_blocked or needs_person)
     if run.flags.dry_run:
         text = f"Dry run. {text}"
-        if may_suggest_yes and _needs_how_in_script(run.flags, plan):
+        if may_suggest_yes and _needs_how_in_script(plan):
             text += " To do the same with --yes, add --how release."
     if plan.offered and all(target.expires_by for target in plan.offered):
         return f"{text} To be asked about a holder that is not kept alive, use a terminal."
     if run.flags.dry_run and not plan.offered:
         return text
-    # With --yes, a lock's name frees even a worker that is blocked, or is in its grace period.
+    # With --yes, a lock's name can free even a worker that is blocked, or is in its grace period.
     if not may_suggest_yes:
         return f"{text} {CONFIRM_ON_TERMINAL}."
     if plan.offered and build_selection(run.flags).is_named:
-        return f"{text} {_explain_how_to_confirm(run.flags, plan)}"
+        return f"{text} {_explain_how_to_confirm(plan)}"
     if plan.offered:
         return f"{text} Unconfirmed leaks need a terminal; --yes skips them unless you select them."
     prefix = " and --prefix" if has_implied_prefixes else ""
-    yes = _format_yes_flags(run.flags, plan)
+    yes = _format_yes_flags(plan)
     return f"{text} To execute the plan, run this on a terminal, or add {yes}{prefix}."
 
 
-def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
+def _explain_how_to_confirm(plan: RevokePlan) -> str:
     """Explain how to free named locks that are not confirmed leaks, and so need confirmation."""
     holds = [hold for target in plan.offered for hold in target.approved_holds]
     if plan.targets or not all(target.has_selector for target in plan.offered):
         return f"{CONFIRM_ON_TERMINAL}."
     statuses = sorted({f"--verdict {hold.status}" for hold in holds})
-    return f"{CONFIRM_ON_TERMINAL}, or add {' '.join(statuses)} {_format_yes_flags(flags, plan)}."
+    return f"{CONFIRM_ON_TERMINAL}, or add {' '.join(statuses)} {_format_yes_flags(plan)}."
 
 
-def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:
+def _format_yes_flags(plan: RevokePlan) -> str:
     """Return the flags that execute exactly this plan without a prompt."""
-    return "--how release --yes" if _needs_how_in_script(flags, plan) else "--yes"
+    return "--how release --yes" if _needs_how_in_script(plan) else "--yes"
 
 
-def _needs_how_in_script(flags: RevokeFlags, plan: RevokePlan) -> bool:
-    """Return whether the plan keeps a shared session that plain --yes would refuse or end."""
-    script = build_selection(flags)
-    is_kept = any(
-        target.is_session_shared and target.action is Action.RELEASE
-        for target in (*plan.targets, *plan.offered)
-        if target.kept or script.asks_to_end_session(target.lease_id)
-    )
-    return is_kept and not (flags.how or flags.from_plan)
+def _needs_how_in_script(plan: RevokePlan) -> bool:
+    return any(target.needs_how_in_script for target in (*plan.targets, *plan.offered))
 
 
 async def _execute_and_verify(

@@ -27,11 +27,7 @@ from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.queued_sessions import find_queued_sessions
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.session_analysis import SessionAnalysis, analyze_keyless_leases
-from lockdoctor.core.analysis.shared_sessions import (
-    list_lease_uses,
-    mark_reused_leases,
-    recall_sharing,
-)
+from lockdoctor.core.analysis.shared_sessions import recall_sharing
 from lockdoctor.core.analysis.unleased_locks import note_lock_names
 from lockdoctor.core.analysis.unmatched_tables import find_unmatched_tables
 from lockdoctor.core.evidence.cluster_changes import OwnershipPeriod, find_cluster_changes
@@ -85,8 +81,7 @@ def analyze(data: ScanData) -> Report:
     reports = add_program_facts(locks.reports, session_leaks, data.policy)
     reports = (add_family_history(report, data.ended_at) for report in reports)
     ranked = sorted(repeat_lock_facts(reports, data.prior_runs.follow_up), key=rank_lock)
-    ranked = recall_sharing(ranked, data)
-    locks = locks._replace(reports=mark_reused_leases(ranked, list_lease_uses(data), data.policy))
+    locks = locks._replace(reports=recall_sharing(ranked, data.prior_runs.shared))
     return _build_report(data, locks, sessions, gaps)
 
 

@@ -29,7 +29,6 @@ class Part(enum.Enum):
     """The keys and URLs that show whether holders are making progress."""
     QUEUE_CHANGES = "queue changes"
     EARLIER_WAITERS = "queues for waiters that gave up since the last check"
-    EARLIER_KEYS = "old revisions that may show a shared session"
     """The old revisions that a plan searches for other keys of a holder's lease."""
     HOLDER_WAITS = "leases that may be waiting for another lock"
     HISTORY = "history of earlier runs"
@@ -81,8 +80,6 @@ class CoverageGapReason(enum.Enum):
     LOGIN_THROUGH_PROXY = (
         "a watch with a login through grpc-proxy can overload etcd. Connect to etcd directly"
     )
-    TOO_SLOW = "etcd answered too slowly"
-    TOO_MANY_LOCKS = "only the worst findings were searched"
     LATER_TURN = "later checks search them in turn"
     WAITS_HIDDEN = "this etcd user may not read the keys that would show it"
 

@@ -313,15 +313,6 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     The keys named individually on the command line. --kind applies to them even if they look like
     data.
     """
-    details_named_locks: bool = False
-    """
-    Whether to analyze a named lock in more detail.
-
-    This has two effects:
-
-    - The lock's session is checked for sharing, even if the lock has no finding.
-    - If the lock is in a deadlock that is only likely, it keeps its own verdict as well.
-    """
     warnings: tuple[str, ...] = ()
     """The parts of lockdoctor.toml that have no effect, one sentence each."""
 

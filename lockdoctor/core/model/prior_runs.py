@@ -18,7 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.cluster_changes import Disruption, OwnershipPeriod
-from lockdoctor.core.evidence.shared_sessions import Sharing
+from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import Hold, LockId, LockKey
 from lockdoctor.core.model.hold_lengths import HoldRecord
@@ -257,7 +257,7 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """The sampling runs of the last ten minutes, newest first; loaded only for `wants_recent`."""
     follow_up: FollowUp = NO_FOLLOW_UP
     """The evidence from `recent` that is still valid. Set after this run's first samples."""
-    shared: Mapping[Hold, Sharing] = {}
+    shared: Mapping[Hold, SharedSession] = {}
     """The holds whose session is shared, according to an earlier run."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run identified as each current holder, by lease."""

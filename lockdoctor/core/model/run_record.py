@@ -8,8 +8,8 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core.evidence.cluster_changes import Disruption, OwnershipPeriod
+from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.processes import CreatorPlace
-from lockdoctor.core.evidence.shared_sessions import Sharing
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import Hold, LockId
 from lockdoctor.core.locks.policy import Limits
@@ -91,7 +91,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     severity: Severity
     addresses: tuple[str, ...] = ()
     """See `HistoryQuery.addresses`."""
-    shared: tuple[tuple[Hold, Sharing], ...] = ()
+    shared: tuple[tuple[Hold, SharedSession], ...] = ()
     """See `PriorRuns.shared`."""
     endpoint: str = ""
     """The cluster's name in lockdoctor.toml, or else the endpoint that was read."""

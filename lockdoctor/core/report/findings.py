@@ -134,6 +134,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """
     is_declared_job: bool = False
     """Whether a [[lock]] sets its `max_hold`, which marks it as a job. Set for leaks and cycles."""
+    has_own_table: bool = False
+    """Whether a [[lock]] sets more than a warning for it. Set for leaks and cycles."""
     has_shared_limit: bool = False
     """Whether its limit is that of a pattern or a [[prefix]]. Set for leaks only."""
     has_kind_in_config: bool = False

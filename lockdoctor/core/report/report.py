@@ -143,8 +143,6 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """Every key in the last snapshots, including those of cached and ignored locks."""
     first_holds: frozenset[Hold] | None = None
     """The keys that held their locks when `revoke` first read them; None for other commands."""
-    unsearched_holds: frozenset[Hold] = frozenset()
-    """For `revoke`, the holds whose old revisions were not yet searched for a shared session."""
     pending: tuple[PriorFinding, ...] = ()
     """What the next run needs to know besides the findings; see `PriorRuns.pending`."""
     blocked_holds: Mapping[Hold, BlockedHold] = {}

@@ -41,6 +41,7 @@ def add_program_facts(
                 report,
                 family_releases=releases[report.prefix, family] if family else 0,
                 is_declared_job=settings.is_declared_job,
+                has_own_table=bool(settings.declaring_tables),
                 has_shared_limit=settings.has_shared_limit,
                 has_kind_in_config=has_kind and report.lock.kind_is_configured,
                 leaks_sessions=report.lock.name in session_leaks,

@@ -2,7 +2,7 @@
 The facts about one target that the write policy uses.
 
 The request can affect which facts are gathered. For example, `describe_contender` picks a named
-key's deadlock over its suspected leak, and `LeaseFacts` depends on --how and on the selected keys.
+key's stall over its suspected leak, and `LeaseFacts` depends on the selected keys.
 """
 
 from __future__ import annotations
@@ -30,10 +30,9 @@ class OtherKey(NamedTuple):
     Naming a lease scans all of the lease's keys.
     """
     is_companion: bool = False
-    """Whether it is part of a selected hold, as an intent key or its one wait in a cycle is."""
+    """Whether it is part of a selected hold, as go-etcd-lock's intent key is."""
     is_wait: bool = False
-    """Whether it waits in the session's deadlock. Revoking the lease is meant to delete it."""
-    has_value: bool = False
+    """Whether it waits for a lock in a cycle of the current keys, which this lease is part of."""
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):
@@ -44,12 +43,8 @@ class LeaseFacts(Struct, frozen=True, kw_only=True):
     key_count: int | None = 0
     """The number of keys on the lease; None if this etcd user may not list them."""
     other_keys: tuple[OtherKey, ...] = ()
-    is_shared: bool = False
-    """The lease is known to serve more than one hold."""
-    may_be_shared: bool = False
-    """The lease is shared, or a search for that ran out of time."""
-    is_retrying: bool = False
-    """The session is in a cycle of retries, whose keys change too often for a revoke."""
+    hold_count: int | None = None
+    """How many holds the lease has ever had, by etcd's whole history; None if that was not read."""
     alarm: str | None = None
     """The active alarm that blocks writes, if any. CORRUPT takes precedence over NOSPACE."""
 
@@ -105,6 +100,13 @@ class Facts(Struct, frozen=True, kw_only=True):
     """The key's kind is uncertain, and it looks like a leader, a registration, a waiter or data."""
     is_product_key: bool = False
     """The key is a known product's leader, registration or data. --kind does not change that."""
+    is_election: bool = False
+    is_named_like_leader: bool = False
+    """The lock's name has a word such as "leader", and no [[lock]] says what the lock is."""
+    has_lease_per_hold: bool = False
+    """By its recipe, the key's client grants a new lease for each hold."""
+    is_shared_in_source: bool = False
+    """A scan with --source found that the program acquires this lock on a reused session."""
     has_lock_under_name: bool = False
     """The key stands alone, and a lock queue is stored under its name: `/a` and `/a/LEASE`."""
     is_quarantine_futile: bool = False
@@ -119,7 +121,9 @@ class Facts(Struct, frozen=True, kw_only=True):
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's session waits. Never one of its own cycle."""
     is_in_cycle: bool = False
-    """The holder's session and others wait for each other."""
+    """The holder's session and others wait for each other, and have for 30s."""
+    is_wait_mutual: bool = False
+    """`waits_for` leads back to this holder, in a cycle that is young or made of retries."""
     is_in_grace_period: bool = False
     """The holder was stuck behind another lock until less than one limit ago."""
     held_s: float = 0.0
@@ -130,12 +134,12 @@ class Facts(Struct, frozen=True, kw_only=True):
     """
     A hold over its limit is leaked. Without a limit, or until the limit is known to have passed, a
     kept-alive hold is a suspected leak: `blocking` if others wait, and otherwise `suspect`. In a
-    cycle of waits it is the deadlock, except for a named lock in a deadlock of retries.
+    cycle of waits it is the deadlock.
     """
     status: str | None = None
     """The word in the STATUS column."""
     is_proven: bool = False
-    """The verdict is proven, and not only likely or possible. A deadlock of retries is likely."""
+    """The verdict is proven, and not only likely or possible."""
     has_few_keepalives: bool = False
     """
     The lock has a leak verdict, although no keepalive was seen, or too few. For example, a lock
@@ -179,7 +183,9 @@ class Facts(Struct, frozen=True, kw_only=True):
     is_leak_likely: bool = False
     """The leak is likely or proven. A few abandoned sessions, or many idle ones, are not enough."""
     is_abandoned: bool = False
-    """The session gave up on a lock and stayed open, or has been idle for over max_idle_session."""
+    """The session gave up on a lock and stayed open. So does a pooled worker that will retry."""
+    is_over_idle_limit: bool = False
+    """The session has been idle for longer than max_idle_session."""
 
     lease: LeaseFacts = LeaseFacts()
     treat: TreatFacts | None = None

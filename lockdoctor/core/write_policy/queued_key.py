@@ -7,13 +7,19 @@ from collections.abc import Collection
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
+from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registration
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey, Seniority
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import (
+    DEADLOCK_VERDICTS,
+    Confidence,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import Note, SharedName
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
@@ -55,6 +61,10 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         cycle = report.cycle if is_first_holder else None
         is_deadlock = verdict is not None and verdict.kind is VerdictKind.DEADLOCK
         is_job_in_cycle = is_deadlock and cycle is not None and cycle.is_within_own_limit
+        # A process that has exited waits for nothing, although its keys are still queued.
+        wait = report.waits_for if is_first_holder and not report.has_holder_exited else None
+        # A cycle's verdict hides the lock's own, but not what the config accepts about it.
+        own_accepted = report.leak.accepted if cycle and report.leak else None
         return Facts(
             key=key.key,
             lock=lock.name,
@@ -65,13 +75,14 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             resembles_other_kind=not known.basis.is_certain
             and (may_be_waiter or _resembles_other_kind(key)),
             is_product_key=lock.has_fixed_kind and key in lock.contenders,
+            is_election=known.kind is Kind.ELECTION,
+            is_named_like_leader=self.is_named_like_leader,
+            is_shared_in_source=first_evidence(report.verdicts, SharedSession) is not None,
             is_waiter=not self.is_holder,
             may_be_waiter=may_be_waiter,
             is_new_holder=self.is_successor,
-            # A process that has exited waits for nothing, although its keys are still queued.
-            waits_for=report.waits_for
-            if is_first_holder and not report.has_holder_exited
-            else None,
+            waits_for=wait,
+            is_wait_mutual=wait is not None and report.is_wait_mutual,
             is_in_cycle=cycle is not None,
             is_in_grace_period=is_first_holder and report.is_in_grace_period,
             held_s=report.observed_held_s if is_first_holder else 0.0,
@@ -83,7 +94,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             pending_limit_s=report.max_hold_s if is_suspect or is_job_in_cycle else None,
             has_stopped=is_first_holder and report.is_not_kept_alive,
             may_never_renew=is_first_holder and self._may_never_renew(),
-            accepted=verdict.accepted if verdict else None,
+            accepted=own_accepted or (verdict.accepted if verdict else None),
             nearly_declared_by=self.missed_by,
         )
 
@@ -109,16 +120,17 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         return not (self.report.lock.has_queue or is_recognized)
 
     @property
-    def is_session_shared(self) -> bool:
-        """Return whether the key's session is known to be used for other keys too."""
-        return is_session_shared(self.report, self.key)
+    def is_named_like_leader(self) -> bool:
+        """Return whether only its name suggests a leader, and no [[lock]] says otherwise."""
+        report = self.report
+        is_undeclared = self.known_kind.kind is Kind.LOCK and not report.has_own_table
+        has_short_holds = report.short_holds is not None and report.short_holds.is_own
+        return is_undeclared and has_leader_word(report.lock.name, has_short_holds=has_short_holds)
 
     @property
     def verdicts(self) -> list[Verdict]:
         """Return the verdicts that can select this key, most severe first. A waiter has few."""
-        report, cycle = self.report, self.report.cycle
-        if cycle and not cycle.is_leak_selectable:
-            report = report.without_leak_in_cycle()
+        report, cycle = self.report.without_leak_in_cycle(), self.report.cycle
         return [
             verdict
             for verdict in report.verdicts

@@ -10,6 +10,7 @@ from lockdoctor.core.evidence.coverage import reason_text
 from lockdoctor.core.evidence.fact import Fact
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.formatting import at_least, count, display_name, duration, safe
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE
 from lockdoctor.core.locks.leases import NoSampleReason
 from lockdoctor.core.model.verdict import SESSION_LEAKS, VerdictKind
@@ -127,6 +128,59 @@ class InCycle(Unconfirmed, frozen=True, tag="not-judged"):
 
     def sentence(self) -> str:
         return "It is in a cycle of waits, so a person must choose what to free."
+
+
+class NeedsHow(RefusalReason, frozen=True, tag="needs-how"):
+    """Base class of the targets for which neither write is safe enough to be the default."""
+
+    words: ClassVar[Mapping[Action, str]] = {Action.RELEASE: "release", Action.REVOKE: "revoke"}
+    """What a person types at the prompt to choose each write."""
+    labels: ClassVar[Mapping[Action, str]] = {
+        Action.RELEASE: "To keep the session",
+        Action.REVOKE: "To end the session",
+    }
+    """The label of each command that a refusal suggests."""
+    way_out = WayOut("", {})
+
+    may_revoke: bool
+    """False if the lease has keys that rule out `--how revoke`."""
+
+    def list_actions(self) -> tuple[Action, ...]:
+        return (Action.RELEASE, Action.REVOKE) if self.may_revoke else (Action.RELEASE,)
+
+
+class CycleNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
+    """The hold is in a cycle. A leak's key must be deleted, but a deadlock's session must end."""
+
+    words: ClassVar[Mapping[Action, str]] = {Action.RELEASE: "leak", Action.REVOKE: "deadlock"}
+    labels: ClassVar[Mapping[Action, str]] = {
+        Action.RELEASE: "If it has leaked",
+        Action.REVOKE: "If it is a deadlock",
+    }
+
+    def sentence(self) -> str:
+        return "In a cycle, a leak and a deadlock look the same, and --how must say which it is."
+
+
+class LeaderNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
+    """The holder may be a leader, which would not notice that only its key is gone."""
+
+    def sentence(self) -> str:
+        return "Deleting only a leader's key leaves two leaders, so --how must choose the write."
+
+
+class LeaseNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
+    """A named lease has more to lose than one hold."""
+
+    def sentence(self) -> str:
+        return "The lease has several keys, or a waiter's, so --how must choose the write."
+
+
+class NamedLikeLeader(RefusalReason, frozen=True, tag="named-like-leader"):
+    """A limit for many locks says nothing about a leader, which holds its mutex for life."""
+
+    def sentence(self) -> str:
+        return "Its name suggests a leader. If it is a job, give it a [[lock]] of its own."
 
 
 class LeaseNotForced(RefusalReason, frozen=True, tag="not-judged"):
@@ -272,13 +326,7 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
     def find_way_out(self) -> WayOut:
         if HolderWaits(self.behind).is_for_reader:
             return WayOut("Inspect that one first, or use --force.")
-        # naming the target overrides this, and every suggested command names its target
-        if self.is_attempt and self.limit_s is not None:
-            return WayOut("If it is not waiting for that job, name it.", {})
-        # The awaited lock may be a healthy leader's, or may not have been scanned.
-        return WayOut(
-            "Inspect that one first. If the wait is unrelated, name this one at a prompt."
-        )
+        return USE_TERMINAL
 
 
 class InGracePeriod(RefusalReason, frozen=True, tag="grace-period"):
@@ -412,7 +460,7 @@ class UnselectedCompanion(UnselectedKeys, frozen=True, tag="other-keys"):
 class NothingToRelease(RefusalReason, frozen=True, tag="nothing-to-release"):
     """The lease has no keys to release or quarantine; it can only be revoked."""
 
-    way_out = WayOut("Use --how revoke.", {"--how": None})
+    way_out = WayOut("Leave out --how to revoke it.", {"--how": None})
     hides_other_reasons = True
 
     def sentence(self) -> str:
@@ -469,6 +517,7 @@ class TreatSkip(enum.Enum):
     IN_CYCLE = "it is in a cycle of waits, so a person must choose what to free"
     NOT_PROVEN = "the leak is not confirmed"
     NO_CONTENDER = "the blocking key does not belong to this lock"
+    NAMED_LIKE_LEADER = "it is named like a leader, and has no [[lock]] of its own"
     NEARLY_DECLARED = "a [[lock]] in lockdoctor.toml nearly matches it"
     WITHIN_FLAG_LIMIT = "it is leaked by its [[lock]], but not by the flags"
     NEVER_RELEASED = "it was not seen released 3 times, so it may be a leader"

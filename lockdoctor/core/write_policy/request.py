@@ -45,10 +45,8 @@ class Request(Struct, frozen=True, kw_only=True):
     statuses: frozenset[str] = frozenset()
     """The statuses of suspected leaks that --verdict selects: suspect or blocking."""
     min_held_s: float = 0.0
-    action: Action = Action.REVOKE
-    """--how: revoke the lease, or only release or quarantine the key."""
-    keeps_shared_sessions: bool = False
-    """True for `revoke` without --how or --include-outside-keys. --treat always sets an action."""
+    action: Action | None = None
+    """The write that --how, --include-outside-keys or `treat` chose; None for the default."""
     force: bool = False
     outside_keys: bool = False
     """--include-outside-keys: allow revoking a lease that has keys outside the scanned prefixes."""
@@ -69,13 +67,3 @@ class Request(Struct, frozen=True, kw_only=True):
     def may_ask(self) -> bool:
         """Return whether the command may prompt for individual targets. --verdict disables that."""
         return self.caller is Caller.PROMPT and not self.has_verdict_flag
-
-    def choose_action(self, *, is_session_shared: bool) -> Action:
-        """Return the action that the rules judge. A prompt releases the key of a shared session."""
-        is_kept = self.keeps_shared_sessions and is_session_shared and self.caller is Caller.PROMPT
-        return Action.RELEASE if is_kept else self.action
-
-    def asks_to_end_session(self, lease_id: LeaseId) -> bool:
-        """Return whether a script's revoke is meant to end this session even if it is shared."""
-        is_explicit = self.force or self.whole_prefix or lease_id in self.leases
-        return is_explicit or not self.keeps_shared_sessions

@@ -6,7 +6,6 @@ follows if the target was named, was found under a prefix, or was taken by --who
 
     row says    at a prompt     in a script, or with --verdict
     OK          no objection    no objection
-    CONFIRM     ask             no objection
     ASK         ask             refuse
     OFFER       ask             skip
     SKIP        skip            skip
@@ -17,11 +16,9 @@ it, the command reports that and exits with 1. Otherwise, if any rule asks, a pe
 this target by itself. Otherwise, it is allowed.
 
 --force turns off the rules that are marked FORCEABLE. Under a prefix, it only lifts their refusals,
-so it never selects another lock. The selected keys on one lease share the strictest decision, and
-different leases are independent.
+so it never selects another lock, and it does not lift those marked FORCEABLE_BY_NAME.
 
-A write revokes the target's lease, unless --how says otherwise. But if the session is shared (its
-lease has or had another key), only the lock's key is deleted by default: see `Request`.
+write.py chooses the action, and applies these rules to all selected keys of a lease.
 
 docs/reference/revoke.md is generated from the tables, and from the first paragraph of each rule.
 """
@@ -29,7 +26,7 @@ docs/reference/revoke.md is generated from the tables, and from the first paragr
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from lockdoctor.core.locks.actions import Action
@@ -37,7 +34,7 @@ from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, LOCK_LEAKS, VerdictKind
 from lockdoctor.core.write_policy import reasons
-from lockdoctor.core.write_policy.facts import Facts, OtherKey, TreatFacts
+from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, TreatFacts
 from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 
@@ -273,14 +270,19 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
     """
     The status is `deadlock` or `stalled`, or it is `no-lease` and `--verdict` does not select that.
 
-    Naming a lock selects it if its deadlock or stall is proven. A prefix never does, because
-    freeing one lock of a deadlock is enough.
+    Naming a lock selects it if its deadlock or stall is proven, although `in_cycle` still asks. A
+    prefix never does, because freeing one lock of a deadlock is enough.
     """
     if not has_finding(facts) or facts.verdict in LOCK_LEAKS or is_selected(facts, request):
         return None
     if facts.verdict in NAMED_VERDICTS:
         return in_cycle(facts, request) or reasons.NotALeak(facts.verdict, facts.status)
     return reasons.NotFlagged(facts.verdict, facts.status)
+
+
+def named_like_leader(facts: Facts, _: Request) -> Risk:
+    """The lock is named like a leader, and has no `[[lock]]` of its own."""
+    return reasons.NamedLikeLeader() if facts.is_named_like_leader and has_finding(facts) else None
 
 
 def prefix_of_another_lock(facts: Facts, _: Request) -> Risk:
@@ -315,10 +317,16 @@ def holder_is_waiting(facts: Facts, _: Request) -> Risk:
     return reasons.HolderIsWaiting.of(wait) if wait and not wait.is_attempt else None
 
 
-def holder_has_queued(facts: Facts, _: Request) -> Risk:
-    """The holder has tried to acquire another stuck lock. It may be a healthy worker, retrying."""
+def holder_has_queued(facts: Facts, request: Request) -> Risk:
+    """
+    The holder has tried to acquire another stuck lock. It may be a healthy worker, retrying.
+
+    The rule is off if the lock is named and --how is given. A replica's session can queue all day,
+    and a script must still have a way to free its leak.
+    """
     wait = facts.waits_for
-    return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt else None
+    is_chosen = request.action is not None and find_scope(facts, request) is Scope.NAME
+    return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt and not is_chosen else None
 
 
 def grace_period(facts: Facts, _: Request) -> Risk:
@@ -349,7 +357,7 @@ def impossible_write(facts: Facts, request: Request) -> Risk:
     an RWMutex to the back of its queue. A keyless lease has no key to release.
     """
     alarm, is_quarantine = facts.lease.alarm, request.action is Action.QUARANTINE
-    if facts.key is None and request.action is not Action.REVOKE:
+    if facts.key is None and request.action not in {None, Action.REVOKE}:
         return reasons.NothingToRelease()
     if alarm == CORRUPT or (alarm == NOSPACE and is_quarantine):
         return reasons.AlarmForbids(alarm)
@@ -372,36 +380,37 @@ def too_many_keys(facts: Facts, request: Request) -> Risk:
 
 def keys_outside(facts: Facts, request: Request) -> Risk:
     """Revoking the lease would delete unscanned keys, and `--include-outside-keys` is not set."""
-    keys = [other.key for other in _list_lost_keys(facts, request) if other.is_outside]
-    reason = reasons.OutsideCompanion if _has_only_companions(facts) else reasons.OutsideKeys
-    return reason(len(keys), keys[0]) if keys and not request.outside_keys else None
+    keys = [other for other in _list_lost_keys(facts, request) if other.is_outside]
+    return explain_other_keys(keys, facts.lease) if keys and not request.outside_keys else None
 
 
 def other_keys(facts: Facts, request: Request) -> Risk:
-    """
-    Revoking the lease would delete other scanned keys, such as a healthy lock of the same session.
-
-    The session's own key in another queue counts too, even in a deadlock of retries. Only in a
-    proven deadlock is that key left out of `other_keys`, since revoking is meant to delete it.
-    """
-    keys = [other.key for other in _list_lost_keys(facts, request) if not other.is_outside]
-    reason = reasons.UnselectedCompanion if _has_only_companions(facts) else reasons.UnselectedKeys
-    return reason(len(keys), keys[0]) if keys else None
+    """Revoking the lease would delete other scanned keys, such as a healthy lock of its session."""
+    keys = [other for other in _list_lost_keys(facts, request) if not other.is_outside]
+    return explain_other_keys(keys, facts.lease) if keys else None
 
 
-def _has_only_companions(facts: Facts) -> bool:
-    """Return whether every other key on the lease is part of a selected hold."""
-    return all(key.is_companion for key in facts.lease.other_keys)
+def explain_other_keys(keys: Sequence[OtherKey], lease: LeaseFacts) -> RefusalReason:
+    """Return the reason that lists some of a lease's unselected keys."""
+    is_outside = all(key.is_outside for key in keys)
+    if all(key.is_companion for key in lease.other_keys):
+        reason = reasons.OutsideCompanion if is_outside else reasons.UnselectedCompanion
+        return reason(len(keys), keys[0].key)
+    return (reasons.OutsideKeys if is_outside else reasons.UnselectedKeys)(len(keys), keys[0].key)
 
 
 def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
     """
-    Return the unselected keys that the write would delete.
+    Return the unselected keys that the write would delete, and that nobody has asked for.
 
-    A key that is part of the same hold is left out at a prompt, where the user sees it in the plan.
+    At a prompt, the user sees the hold's companion key and its waits in a cycle in the plan. A
+    script may delete only the wait of a self-deadlock, since that is no leak under any diagnosis.
     """
     others = facts.lease.other_keys if facts.lease.action_revokes else ()
-    return [key for key in others if not (key.is_companion and request.caller is Caller.PROMPT)]
+    if request.caller is Caller.PROMPT:
+        return [key for key in others if not (key.is_companion or key.is_wait)]
+    is_self_deadlock = facts.verdict is VerdictKind.SELF_DEADLOCK
+    return [key for key in others if not (key.is_wait and is_self_deadlock)]
 
 
 # Keyless leases
@@ -409,7 +418,7 @@ def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
 
 def session_without_leak(facts: Facts, request: Request) -> Risk:
     """
-    No session leak was found, so the lease probably belongs to a pool.
+    No session leak was found, so the lease may belong to a pool, or to a process between two locks.
 
     A named lease must itself be part of the leak.
     """
@@ -420,12 +429,14 @@ def session_without_leak(facts: Facts, request: Request) -> Risk:
 
 def session_not_abandoned(facts: Facts, request: Request) -> Risk:
     """
-    Sessions are leaking, but this one was not seen to be abandoned. A growing pool looks the same.
+    Sessions are leaking, but this one is not over `max_idle_session`. A pool can look the same.
 
+    A prompt plans the sessions that gave up on a lock and stayed open, apart from the rest.
     --sessions also needs the leak to be likely.
     """
     is_sure = facts.is_leak_likely or find_scope(facts, request) is Scope.NAME
-    is_leaked = facts.is_in_session_leak and facts.is_abandoned and is_sure
+    is_idle = facts.is_over_idle_limit or (facts.is_abandoned and request.caller is Caller.PROMPT)
+    is_leaked = facts.is_in_session_leak and is_idle and is_sure
     return None if is_leaked else reasons.NotFlagged(facts.verdict)
 
 
@@ -437,12 +448,12 @@ class Response(NamedTuple):
 
 
 OK = Response(Outcome.ALLOW, Outcome.ALLOW)
-CONFIRM = Response(Outcome.ASK, Outcome.ALLOW)
 ASK = Response(Outcome.ASK, Outcome.REFUSE)
 OFFER = Response(Outcome.ASK, Outcome.SKIP)
 SKIP = Response(Outcome.SKIP, Outcome.SKIP)
 REFUSE = Response(Outcome.REFUSE, Outcome.REFUSE)
-FORCEABLE = True
+FORCEABLE = frozenset(Scope)
+FORCEABLE_BY_NAME = frozenset({Scope.NAME})
 
 
 class Rule(NamedTuple):
@@ -452,7 +463,8 @@ class Rule(NamedTuple):
     by_name: Response
     by_prefix: Response
     by_whole_prefix: Response
-    is_forceable: bool = False
+    forceable_in: frozenset[Scope] = frozenset()
+    """The scopes in which --force lifts the rule."""
 
     def find_outcome(self, scope: Scope, request: Request, *, is_keyless: bool) -> Outcome:
         """Return what this rule decides for a request, if its risk is found."""
@@ -460,7 +472,7 @@ class Rule(NamedTuple):
         if scope is Scope.WHOLE_PREFIX:
             response = self.by_whole_prefix
         outcome = response.at_prompt if request.may_ask else response.in_script
-        if request.force and self.is_forceable:
+        if request.force and scope in self.forceable_in:
             # Under a prefix, --force only lifts refusals. Keyless leases are the exception: they
             # have no names to pass, so `--sessions --force` selects every idle lease.
             is_lifted = scope is Scope.NAME or is_keyless or outcome is Outcome.REFUSE
@@ -482,19 +494,20 @@ KEY_RULES = (
     Rule(waiter,                    OK,      SKIP,      SKIP),
     Rule(possible_waiter,           OK,      SKIP,      OK),
     Rule(within_limit,              REFUSE,  SKIP,      OK,      FORCEABLE),
-    Rule(in_cycle,                  CONFIRM, SKIP,      OK,      FORCEABLE),
+    Rule(in_cycle,                  ASK,     SKIP,      OK,      FORCEABLE),
     Rule(no_finding,                REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(not_kept_alive,            ASK,     SKIP,      OK,      FORCEABLE),
     Rule(nearly_declared,           REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(few_keepalives,            ASK,     OFFER,     OK,      FORCEABLE),
     Rule(unselected_leak,           ASK,     OFFER,     OK,      FORCEABLE),
     Rule(unselected_finding,        ASK,     SKIP,      OK,      FORCEABLE),
+    Rule(named_like_leader,         OK,      OFFER,     OK),
     Rule(prefix_of_another_lock,    OK,      OFFER,     OK),
     Rule(allowed_elsewhere,         REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       OK,      FORCEABLE),
     Rule(writer_behind_reader,      REFUSE,  REFUSE,    OK,      FORCEABLE),
-    Rule(holder_is_waiting,         ASK,     REFUSE,    OK,      FORCEABLE),
-    Rule(holder_has_queued,         OK,      REFUSE,    OK,      FORCEABLE),
+    Rule(holder_is_waiting,         ASK,     ASK,       OK,      FORCEABLE_BY_NAME),
+    Rule(holder_has_queued,         ASK,     ASK,       OK,      FORCEABLE_BY_NAME),
     Rule(grace_period,              OK,      OFFER,     OK),
     Rule(accepted,                  REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(changed_hands,             REFUSE,  REFUSE,    OK,      FORCEABLE),
@@ -508,7 +521,7 @@ KEY_RULES = (
 SESSION_RULES = (
     #    risk                       by ID    --sessions
     Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
-    Rule(session_without_leak,      REFUSE,  SKIP,      SKIP,    FORCEABLE),
+    Rule(session_without_leak,      ASK,     SKIP,      SKIP,    FORCEABLE),
     Rule(session_not_abandoned,     ASK,     OFFER,     OFFER,   FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       ASK,     FORCEABLE),
     Rule(unlisted_keys,             REFUSE,  REFUSE,    REFUSE),
@@ -534,6 +547,7 @@ def _find_treat_skip(facts: Facts, treat: TreatFacts) -> TreatSkip | None:
         TreatSkip.NOT_PROVEN: not facts.is_confirmed_leak
         or (is_kind_uncertain and not treat.is_foreign_key),
         TreatSkip.NO_CONTENDER: treat.is_foreign_key,
+        TreatSkip.NAMED_LIKE_LEADER: facts.is_named_like_leader,
         TreatSkip.NEARLY_DECLARED: facts.nearly_declared_by is not None,
         TreatSkip.WITHIN_FLAG_LIMIT: facts.held_s < treat.limit_s,
         TreatSkip.ONLY_REPORTED_RELEASES: may_be_leader and treat.has_reported_releases,

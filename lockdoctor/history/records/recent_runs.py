@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.process_data import ProcessId
-from lockdoctor.core.evidence.shared_sessions import LeaseReused, Sharing, SharingUnchecked
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S, RecentRun, RunFacts, SeenHolder
@@ -26,8 +25,6 @@ MAX_RECENT_RUNS = 20
 _NO_PROCESS_ID = dict.fromkeys(ProcessId._fields)
 """The columns of a process that is not a local one."""
 
-_UNCHECKED = LeaseReused(b"", is_same_key=True)
-"""How SharingUnchecked is stored. Versions up to 1.3.0 can read that, and keep the session too."""
 
 
 def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
@@ -49,34 +46,21 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
         for lease_id, holder in run.holders
     )
     writer.put("put_hold_process", holders)
-    writer.run_sql("sweep_shared_holds")
     # The json module escapes a path that is not UTF-8, which msgspec rejects. It is slow, but a
     # session's holds have the same few facts (`make bench`, leaks).
-    encoded = {
-        fact: dumps(to_builtins(_UNCHECKED if isinstance(fact, SharingUnchecked) else fact))
-        for fact in {fact for _, fact in run.shared}
-    }
-    shared = (
-        {
-            **hold._asdict(),
-            "sign": 1 if isinstance(fact, SharedSession) else -1,  # see the query
-            "evidence": encoded[fact],
-        }
-        for hold, fact in run.shared
-    )
+    encoded = {fact: dumps(to_builtins(fact)) for fact in {fact for _, fact in run.shared}}
+    shared = ({**hold._asdict(), "evidence": encoded[fact]} for hold, fact in run.shared)
     writer.put("put_shared_hold", shared)
 
 
-def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, Sharing]:
+def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, SharedSession]:
     """Return the holds whose session an earlier run showed to be shared."""
     rows = connection.execute(sql("shared_holds"), {"lineage_id": lineage_id}).fetchall()
-    facts = {text: _decode_sharing(text) for text in {row["evidence"] for row in rows}}
+    texts = {row["evidence"] for row in rows}
+    facts = {text: convert(loads(text), SharedSession) for text in texts}
     return {Hold(row["key"], row["create_revision"]): facts[row["evidence"]] for row in rows}
 
 
-def _decode_sharing(text: str) -> Sharing:
-    fact: Sharing = convert(loads(text), Sharing)
-    return SharingUnchecked() if fact == _UNCHECKED else fact
 
 
 def load_recent_runs(

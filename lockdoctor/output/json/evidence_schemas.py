@@ -26,7 +26,6 @@ from lockdoctor.core.evidence import (
     queue,
     renewals,
     sessions,
-    shared_sessions,
     short_holds,
 )
 from lockdoctor.core.evidence.fact import Evidence
@@ -39,7 +38,6 @@ _MODULES = (
     short_holds,
     queue,
     keys,
-    shared_sessions,
     sessions,
     groups,
     processes,

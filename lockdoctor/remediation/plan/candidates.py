@@ -7,9 +7,9 @@ from collections.abc import Container
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.shared_sessions import SharingUnchecked
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import Verdict, first_evidence
+from lockdoctor.core.locks.recipes.companions import name_companion_key
+from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.write_policy.facts import Facts
 from lockdoctor.core.write_policy.queued_key import QueuedKey
 from lockdoctor.core.write_policy.reasons import RefusalReason
@@ -47,12 +47,6 @@ class Candidate(Struct, frozen=True, kw_only=True):
     session_facts: Facts = Facts()
     needs_answer: bool = False
     """Whether the user must confirm this candidate at its own prompt."""
-    has_siblings: bool = False
-    """Whether other locks on the lease are candidates of their own."""
-    had_other_keys: bool = False
-    """Whether the planner found another key on the lease in an old revision."""
-    is_unsearched: bool = False
-    """Whether there was no time to look for such a key, so that the session may be shared."""
 
     @property
     def was_seen(self) -> bool:
@@ -60,24 +54,9 @@ class Candidate(Struct, frozen=True, kw_only=True):
         return bool(self.contenders) or self.session is not None
 
     @property
-    def is_session_shared(self) -> bool:
-        """Return whether the lease is known to serve more than one hold."""
-        if self.has_siblings or self.had_other_keys:
-            return True
-        return any(key.queued.is_session_shared for key in self.contenders)
-
-    @property
-    def may_be_shared(self) -> bool:
-        """Return whether the session is shared, or a search for that ran out of time."""
-        verdicts = [verdict for key in self.contenders for verdict in key.queued.report.verdicts]
-        is_unchecked = first_evidence(verdicts, SharingUnchecked) is not None
-        return self.is_session_shared or self.is_unsearched or is_unchecked
-
-    @property
-    def is_retrying(self) -> bool:
-        """Return whether it is in a cycle of retries, whose keys change too often for a revoke."""
-        cycles = (key.queued.report.cycle for key in self.contenders if key.facts.is_in_cycle)
-        return any(cycle and cycle.has_retries for cycle in cycles)
+    def companion_keys(self) -> frozenset[bytes]:
+        """Return the keys that would be part of its holds, if they were on its lease."""
+        return frozenset(name_companion_key(contender.queued.key) for contender in self.contenders)
 
     def build_refusal(self, *reasons: RefusalReason) -> Refusal:
         if not self.contenders:
@@ -92,7 +71,6 @@ class Candidate(Struct, frozen=True, kw_only=True):
             may_be_a_lock=is_unrecognized and not facts.resembles_other_kind,
             more_keys=tuple(contender.queued.key.key for contender in self.contenders[1:]),
             reasons=reasons,
-            is_session_shared=self.is_session_shared,
         )
 
 

@@ -97,12 +97,12 @@ def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> 
         # The extra second allows for rounding, and for the clocks of the scan and of this read.
         elif lease.asked_at + lease.remaining_ttl_s > (target.expires_by or math.inf) + 1:
             yield KeptAliveAgain()
-        if target.action is Action.REVOKE or target.replaces_revoke:
+        if target.action is Action.REVOKE or target.refuses_new_keys:
             yield from _find_unapproved_keys(target, lease)
 
 
 def _find_unapproved_keys(target: Target, lease: LeaseSample) -> Iterator[Drift]:
-    """Yield a change for each key that a revoke would delete, but that is not in the plan."""
+    """Yield a change for each key on the lease that is not in the plan."""
     if lease.attached_keys is None:
         yield KeysUnseen(None)
         return

@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from typing import NewType, Protocol, TypeAlias
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import LeaseId
@@ -20,16 +19,6 @@ from lockdoctor.core.locks.locks import LockKey
 
 EntryId = NewType("EntryId", str)
 """The ID of a journal entry, shared by its intent and its outcome."""
-
-MAX_VALUE_BYTES = 1 << 20
-"""
-The journal truncates values longer than this.
-
-etcd accepts requests of up to 1.5 MiB by default, but lock values are well under a kilobyte.
-"""
-
-MAX_ENTRY_BYTES = 16 << 20
-"""The limit on the total size of the values in one entry; values past it are truncated."""
 
 
 class Actor(Struct, frozen=True, kw_only=True):
@@ -157,39 +146,9 @@ def join_entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry
     return tuple(joined.values())
 
 
-def truncate_line(line: Line) -> Line:
-    """Return a journal line with its key values truncated to the journal's size limits."""
-    return replace(line, keys=truncate_values(line.keys)) if isinstance(line, Intent) else line
-
-
 def is_value_truncated(key: LockKey) -> bool:
-    """Return whether only part of a key's value was stored, so that it cannot be restored."""
+    """Return whether a key cannot be restored, because a release before 2.0 cut its value."""
     return len(key.value) < key.value_size
-
-
-def truncate_values(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
-    """Truncate the values of keys to MAX_VALUE_BYTES each, and to MAX_ENTRY_BYTES in total."""
-    remaining_bytes, truncated = MAX_ENTRY_BYTES, []
-    for key in keys:
-        value = key.value[: min(MAX_VALUE_BYTES, remaining_bytes)]
-        remaining_bytes -= len(value)
-        truncated.append(replace(key, value=value))
-    return tuple(truncated)
-
-
-def list_unrestorable(keys: Iterable[LockKey]) -> list[LockKey]:
-    """
-    Return the keys whose values are too large for the journal.
-
-    This uses only the values' sizes, because a plan does not contain the values.
-    """
-    remaining_bytes, cut = MAX_ENTRY_BYTES, []
-    for key in keys:
-        stored_bytes = min(key.value_size, MAX_VALUE_BYTES, remaining_bytes)
-        remaining_bytes -= stored_bytes
-        if stored_bytes < key.value_size:
-            cut.append(key)
-    return cut
 
 
 class Journal(Protocol):
@@ -209,8 +168,7 @@ class Journal(Protocol):
         """
         Append an intent or an outcome durably, so that it survives a crash of the machine.
 
-        Callers must write the intent before they change etcd. Values are truncated to
-        MAX_VALUE_BYTES and MAX_ENTRY_BYTES.
+        Callers must write the intent before they change etcd.
         """
 
     def entries(self) -> tuple[Entry, ...]:

@@ -21,7 +21,6 @@ def describe_left_alone(contender: Contender, reasons: tuple[RefusalReason, ...]
         reason=reasons[0],
         has_selector=by_status is not Outcome.SKIP,
         may_be_suggested=verdict is not None and _may_be_suggested(contender),
-        is_session_shared=queued.is_session_shared,
         is_sole_holder=contender.is_sole_holder,
         is_presumed_leader=queued.report.is_presumed_leader,
     )
@@ -36,10 +35,10 @@ def request_by_status(contender: Contender) -> Request:
 
 def _may_be_suggested(contender: Contender) -> bool:
     """Return whether `revoke NAME` is safe to suggest for this key, and would not be refused."""
-    queued, facts = contender.queued, contender.facts
+    facts = contender.facts
     if not has_finding(facts) or facts.may_be_waiter:
         return False
-    if queued.report.is_presumed_leader or (facts.waits_for and facts.waits_for.is_likely_cause):
+    if facts.is_named_like_leader or (facts.waits_for and facts.waits_for.is_likely_cause):
         return False
     if facts.is_in_grace_period:
         return False

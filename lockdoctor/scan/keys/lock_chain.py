@@ -31,7 +31,7 @@ async def follow_lock_chain(
 
     Args:
         is_script: Stop at a key that may not be read, such as a holder's registration. A script
-            spares a holder that waits, but frees one in a deadlock, so to see more would free more.
+            may delete a lease's keys only in scanned queues, so to see more would delete more.
     """
     reached, pending = set(queues), list(queues)
     followed: set[LeaseId] = set()

@@ -8,7 +8,6 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import (
     CodeDoubt,
     CodeUndecided,
@@ -18,7 +17,8 @@ from lockdoctor.core.evidence.code import (
     StillRunning,
 )
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.evidence.leads import CodeCallers, CodeLead
+from lockdoctor.core.evidence.keys import OtherKeys
+from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, SharedSession
 from lockdoctor.core.evidence.process_data import (
     MIN_KEYLESS_LEASES,
     SessionCreator,
@@ -237,7 +237,8 @@ class _ReportTracer:
         # The creator of a shared session need not be the goroutine that holds the lock. And one
         # that has created a session since, such as a worker, may be busy with its next job.
         is_newest = creator.sessions == 1 or creator.later_sessions == 0
-        if is_session_shared(lock) or not (is_newest or isinstance(answer, StillRunning)):
+        is_shared = any(first_evidence(lock.verdicts, sign) for sign in (OtherKeys, SharedSession))
+        if is_shared or not (is_newest or isinstance(answer, StillRunning)):
             return None
         frames = tuple(program.list_own_frames(creator.stack or ()))
         return ListedStack(frames, StackBasis.CREATOR, creator.wait) if frames else None

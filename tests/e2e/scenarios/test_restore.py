@@ -19,7 +19,7 @@ from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, hex_id
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, EntryId
+from lockdoctor.remediation.plan.journal_entry import EntryId
 from lockdoctor.runtime.clock import SystemClock
 from tests.conftest import SMALL_DISK_BYTES
 from tests.support.etcd.connections import connected, writing
@@ -30,7 +30,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.etcd
 
-VALUES = {b"config": b"\x00\xff\x1b[31m\n", b"empty": b"", b"large": bytes(1 << 20)}
+VALUES = {b"config": b"\x00\xff\x1b[31m\n", b"empty": b"", b"large": bytes(1_258_291)}
 
 
 @pytest.fixture(autouse=True)
@@ -172,7 +172,7 @@ def test_truncated_value_is_skipped_and_other_keys_are_restored(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     (revoked,) = journal.entries()
-    long = replace(revoked.intent.keys[0], value=bytes(MAX_VALUE_BYTES + 1), value_size=1 << 21)
+    long = replace(revoked.intent.keys[0], value=bytes(1 << 20), value_size=1 << 21)
     journal.write(
         replace(revoked.intent, entry_id=EntryId("e2"), keys=(long, revoked.intent.keys[1]))
     )

@@ -5,6 +5,7 @@ A line gives a command, who runs it, and the result:
 
     allow       It is planned. A prompt confirms all such targets with one answer.
     ask         A prompt asks about it alone. Here, the answer is always yes.
+    choose      A prompt asks which write to use. Here, the answer is always the key-only one.
     refuse      It was selected and refused, above all for the reason that follows.
     leave       It has a finding, but is left alone, for the reason that follows.
     nothing     The command did not select or list anything.
@@ -172,7 +173,9 @@ def spy_on_writes(patch, writes):
 
 
 def describe_plan(plan):
-    for word, targets in (("allow", plan.targets), ("ask", plan.offered)):
+    asked = [target for target in plan.offered if not target.question]
+    open_choices = [target for target in plan.offered if target.question]
+    for word, targets in (("allow", plan.targets), ("ask", asked), ("choose", open_choices)):
         if targets:
             yield " ".join([word, *map(name_target, targets)])
     document = plan_to_json(plan)

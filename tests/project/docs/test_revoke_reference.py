@@ -12,7 +12,9 @@ import uuid
 
 import pytest
 
-from lockdoctor.core.write_policy import rules
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.write_policy import rules, write
+from lockdoctor.core.write_policy.rules import Outcome
 from tests.support.commands.incident import open_incident
 from tests.support.paths import ROOT
 
@@ -20,12 +22,27 @@ REFERENCE = ROOT / "docs/reference/revoke.md"
 EXAMPLE = "lockdoctor revoke --prefix /locks/ --max-hold 30s --how release --yes"
 CELLS = {
     rules.OK: "",
-    rules.CONFIRM: "ask (script: no objection)",
     rules.ASK: "ask (script: refuse)",
     rules.OFFER: "ask (script: skip)",
     rules.SKIP: "skip",
     rules.REFUSE: "refuse",
 }
+FORCE_CELLS = {frozenset(): "", rules.FORCEABLE: "lifts it", rules.FORCEABLE_BY_NAME: "by name"}
+WRITES = {Action.REVOKE: "revoke the lease", Action.RELEASE: "delete only the key"}
+
+
+def summarize(function):
+    return " ".join(inspect.getdoc(function).partition("\n\n")[0].split())
+
+
+def format_default_writes():
+    lines = ["| the target | at a prompt | in a script |", "| --- | --- | --- |"]
+    for row in write.DEFAULT_WRITES:
+        words = {Outcome.ALLOW: WRITES[row.action], Outcome.ASK: "ask which write"}
+        at_prompt, in_script = (words.get(outcome, "refuse") for outcome in row.response)
+        in_script = "the same" if in_script == at_prompt else in_script
+        lines.append(f"| {summarize(row.fits)} | {at_prompt} | {in_script} |")
+    return "\n".join(lines) + "\n"
 
 
 def run_example(directory, capfd):
@@ -53,10 +70,10 @@ def format_table(part, table, headings):
     lines = [f"| rule | the risk | example | {' | '.join(headings)} | `--force` |"]
     lines.append("| --- " * (len(headings) + 4) + "|")
     for rule in table:
-        scenario = " ".join(inspect.getdoc(rule.find_risk).partition("\n\n")[0].split())
+        scenario = summarize(rule.find_risk)
         responses = (rule.by_name, rule.by_prefix, rule.by_whole_prefix)[: len(headings)]
         name = rule.find_risk.__name__.replace("_", " ")
-        force = "lifts it" if rule.is_forceable else ""
+        force = FORCE_CELLS[rule.forceable_in]
         cells = [name, scenario, examples.get(name, ""), *map(CELLS.get, responses), force]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines).replace("|  |", "| |").replace("|  |", "| |") + "\n"
@@ -65,6 +82,7 @@ def format_table(part, table, headings):
 def test_revoke_reference_is_up_to_date(pytestconfig, tmp_path, capfd):
     parts = {
         "example": run_example(tmp_path, capfd),
+        "writes": format_default_writes(),
         "keys": format_table("keys", rules.KEY_RULES, ["by name", "by prefix", "`--whole-prefix`"]),
         "leases": format_table("leases", rules.SESSION_RULES, ["by ID", "`--sessions`"]),
     }

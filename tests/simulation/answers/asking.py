@@ -253,5 +253,5 @@ def _read_plan(scene: Scene, plan: RevokePlan, truth: Truth) -> Answer:
     for refusal, document in zip(plan.refused, plan_to_json(plan)["refused"], strict=True):
         if holder.key in {refusal.key, *refusal.more_keys}:
             outcome = f"refused ({document['reasons'][0]['kind']})"
-            return answer(outcome, is_shared=refusal.is_session_shared)
+            return answer(outcome)
     return Answer("kept")

@@ -99,12 +99,10 @@ def _allows_more_by_name(difference: Difference) -> bool:
         return by_name.outcome in SKIPS_BY_NAME or (is_asked and by_name.outcome == "offered")
     if not (scene.has_wait and _is_refused_for_a_wait(scene, difference.reference)):
         return False
-    if command is Command.PROMPT and by_name == Answer("offered", action="release"):
-        return True
-    # A wait for a mutex protects even a named lock, if that blocks others.
+    if command is not Command.SCRIPT:
+        return False
+    # A wait for a mutex protects even a lock that is named with --how, if that blocks others.
     is_protected = scene.waiters is not Waiters.NONE and scene.awaited not in READ_WRITE
-    if command is Command.PLAIN_SCRIPT:
-        return not is_protected and by_name.outcome in FOR_OTHER_KEYS
     return not is_protected and by_name == Answer("freed", action="release")
 
 
@@ -119,10 +117,7 @@ def _refuses_for_other_keys(difference: Difference) -> bool:
         answer = asked.answer
         if answer.outcome not in FOR_OTHER_KEYS:
             return answer.action is not None
-        # A prompt deletes only the key of a session that it knows to be shared.
-        is_surprised = asked.question.command is Command.PROMPT and not answer.is_shared
-        is_plain = asked.question.command is Command.PLAIN_SCRIPT
-        return bool(answer.other_keys) and (is_plain or is_surprised)
+        return bool(answer.other_keys) and asked.question.command is Command.PLAIN_SCRIPT
 
     both = difference.asked, difference.reference
     is_refused = any(asked.answer.outcome in FOR_OTHER_KEYS for asked in both)
@@ -156,8 +151,8 @@ INTENDED: dict[str, Callable[[Difference], bool]] = {
     "`watch` and `serve` read no queue outside their prefixes": _streams_only_its_prefixes,
     "naming a lock allows more writes, and is refused where a prefix skips": _allows_more_by_name,
     "a hold without keepalives is suspect only beside busy similar locks": _compares_similar_locks,
-    "a revoke is refused at the moments when the lease has another key": _refuses_for_other_keys,
-    "a session is ended unless a run has seen that it is shared": _ends_a_session_with_one_key,
+    "a script is refused at the moments when the lease has another key": _refuses_for_other_keys,
+    "a session is ended only if it has had no other hold": _ends_a_session_with_one_key,
     "in a run of a few seconds, a wait for a busy lock can last it all": _waits_for_the_whole_run,
 }
 """Every difference that is allowed, by its reason."""

@@ -6,7 +6,7 @@ import math
 from math import inf
 
 from lockdoctor.core.evidence import holds as held
-from lockdoctor.core.evidence import keys, queue, shared_sessions
+from lockdoctor.core.evidence import keys, queue
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import VerdictKind
@@ -246,17 +246,6 @@ def _waiters_expired(claim: Claim) -> bool | None:
         life.end is End.RAN_OUT or _ended_at_sampled_deadline(claim, life)
         for life in claim.truth.lives
         if life.queue == claim.name and life.held_from > life.ended_at
-    )
-
-
-@holds(shared_sessions.LeaseReused)
-def _lease_reused(claim: Claim) -> bool | None:
-    """Check that the named key was on the holder's lease, as another hold."""
-    holder = next(iter(claim.queue), None)
-    return holder is not None and any(
-        life is not holder and life.key == claim.said.key
-        for life in claim.truth.lives
-        if any(lease_id == holder.lease_at(claim.at) for _, lease_id in life.leases)
     )
 
 

@@ -84,7 +84,6 @@ from lockdoctor.core.evidence.renewals import (
     Unobservable,
 )
 from lockdoctor.core.evidence.sessions import SessionLeak
-from lockdoctor.core.evidence.shared_sessions import LeaseReused, SharingUnchecked
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.leases import LeaseId
 from tests.support.factories.processes import PROCESS_EVIDENCE
@@ -138,9 +137,6 @@ EVIDENCE: tuple[Evidence, ...] = (
     WaitersExpired(2),
     FreedBefore(NOON, is_same_session=True),
     FreedBefore(NOON, was_waiting=True),
-    LeaseReused(b"/l/other/694d", is_same_key=False),
-    LeaseReused(b"/l/q/694d", is_same_key=True),
-    SharingUnchecked(),
     LossSeenBefore(NOON - 600.0, 600.0),
     Waiters(4, 45.2),
     Waiters(1, 45.2),

@@ -110,8 +110,8 @@ class RemediationFixture:
         window_s: float = 30.0,
         **fields: Any,
     ) -> RevokePlan:
-        """Scan and build a plan. The default window is long enough to prove a leak."""
-        wanted = replace(selection or Selection(), **fields)
+        """Scan and plan, by default with --how revoke. The default window can prove a leak."""
+        wanted = replace(selection or Selection(action=Action.REVOKE), **fields)
         request = ScanRequest(
             prefixes=prefixes,
             policy=Policy(overrides=Limits(max_hold_s=MAX_HOLD_S)),

@@ -34,16 +34,16 @@ from lockdoctor.core.locks.leases import (
     NoSampleReason,
     Sample,
 )
-from lockdoctor.core.locks.locks import KeySnapshot, LockKey
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.core.locks.plain_keys import MayMatter, PlainKeyFilter
 from lockdoctor.errors import AccessDeniedError, ClusterError, JournalError, WrongClusterError
 from lockdoctor.etcd.connection.errors import RevisionCompactedError
+from lockdoctor.etcd.replay import MAX_REVISION
 from lockdoctor.remediation.plan.journal_entry import (
     Entry,
     EntryId,
     Line,
     join_entries,
-    truncate_line,
 )
 
 START = 1_790_000_000.0
@@ -183,6 +183,7 @@ class FakeCluster:
         """The number of lease lookups that also requested keys."""
         self.old_reads = 0
         """The number of reads at past revisions."""
+        self.replays = 0
         self.is_closed = False
         self.new_ids: Iterator[int] = itertools.count(0x1000)
         """The source of IDs for new leases."""
@@ -330,6 +331,15 @@ class FakeCluster:
                 yield WatchProgress(seen_at=self._clock.now(), revision=position - 1)
             await self._clock.sleep(POLL_S)
             self._fail_if_unreachable()
+
+    async def replay_history(self) -> set[tuple[LeaseId, Hold]] | None:
+        """Return every key that was ever written, unless some may not be read or are compacted."""
+        await self._answer()
+        self.replays += 1
+        is_denied = self.denied_prefixes or self.status_denied
+        if is_denied or self._compacted > 1 or self._revision >= MAX_REVISION:
+            return None
+        return {(key.lease_id, key.hold) for _, _, key in self._log if key}
 
     async def read_leases(
         self, lease_ids: Iterable[LeaseId], *, with_keys: bool
@@ -601,7 +611,7 @@ class FakeJournal:
         """Append a line."""
         if len(self.lines) >= self.room:
             raise JournalError("the journal cannot be written (No space left on device)")
-        self.lines.append(truncate_line(line))
+        self.lines.append(line)
 
     def entries(self) -> tuple[Entry, ...]:
         """Return all entries."""

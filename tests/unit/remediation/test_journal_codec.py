@@ -16,13 +16,11 @@ from lockdoctor.remediation.journal_codec import (
     encode_journal_line,
 )
 from lockdoctor.remediation.plan.journal_entry import (
-    MAX_VALUE_BYTES,
     Intent,
     Line,
-    is_value_truncated,
 )
 from tests.support.factories.journal import LINES
-from tests.support.factories.reports import a_key, an_intent, an_outcome
+from tests.support.factories.reports import an_intent, an_outcome
 
 
 @given(LINES)
@@ -81,13 +79,3 @@ def test_field_of_wrong_type_does_not_raise(field: str, wrong: object) -> None:
     content = json.loads(encode_journal_line(an_intent())) | {field: wrong}
 
     assert isinstance(decode_journal_line(json.dumps(content).encode()), (Intent, UnreadableLine))
-
-
-def test_long_value_is_truncated_and_marked() -> None:
-    line = decode_journal_line(
-        encode_journal_line(an_intent(keys=(a_key(value=b"v" * (MAX_VALUE_BYTES + 1)),)))
-    )
-
-    assert isinstance(line, Intent)
-    assert len(line.keys[0].value) == MAX_VALUE_BYTES
-    assert is_value_truncated(line.keys[0])

@@ -19,7 +19,7 @@ from lockdoctor.errors import FileRefusedError, JournalError
 from lockdoctor.remediation import journal_file as file
 from lockdoctor.remediation.journal_codec import encode_journal_line
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
-from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, Line, join_entries
+from lockdoctor.remediation.plan.journal_entry import Entry, Line, join_entries
 from lockdoctor.runtime import system
 from tests.support.factories.journal import LINES
 from tests.support.factories.reports import a_key, an_intent, an_outcome
@@ -172,12 +172,21 @@ def test_outcome_without_intent_is_reported(path: Path) -> None:
 
 
 def test_large_binary_value_round_trips(path: Path) -> None:
-    value = bytes(range(256)) * (MAX_VALUE_BYTES // 256)
+    value = bytes(range(256)) * 6000  # 1.5 MB, the most that etcd accepts by default
     key = a_key(b"/\x1b]0;owned\x07\n\xff\x00[red]|", value=value)
 
     (entry,) = a_journal(path, an_intent(keys=(key,))).entries()
 
     assert entry.intent.keys == (key,)
+
+
+def test_entry_that_could_not_be_read_back_is_refused(path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(file, "JOURNAL_INPUT", replace(file.JOURNAL_INPUT, max_bytes=5000))
+
+    with pytest.raises(JournalError, match="too large"):
+        a_journal(path, an_intent(), an_intent(keys=(a_key(value=bytes(5000)),)))
+
+    assert len(FileJournal(path).entries()) == 1
 
 
 @pytest.mark.parametrize(
@@ -266,9 +275,9 @@ def test_listing_a_large_journal_keeps_only_the_last_entries_in_memory(path):
 
 
 def test_a_line_over_the_size_limit_is_skipped(path, monkeypatch):
-    monkeypatch.setattr(file, "JOURNAL_INPUT", replace(file.JOURNAL_INPUT, max_bytes=10_000))
     huge = an_intent("huge", keys=(a_key(value=bytes(50_000)),))
     journal = a_journal(path, an_intent("e1"), huge, an_intent("e2"))
+    monkeypatch.setattr(file, "JOURNAL_INPUT", replace(file.JOURNAL_INPUT, max_bytes=10_000))
 
     assert [entry.intent.entry_id for entry in journal.entries()] == ["e1", "e2"]
     assert "skipped line 2: damaged" in journal.notes[0]

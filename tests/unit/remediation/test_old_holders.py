@@ -80,7 +80,9 @@ def test_restart_is_the_main_advice_only_for_a_self_deadlocked_holder(incident, 
     incident.lock("/l/a", incident.lock("/l/a/part"))
     incident.lock("/l/c")
 
-    advice = advise(incident, f"revoke /l/a {'/l/c' if has_other else ''} --max-hold 40s --yes")
+    advice = advise(
+        incident, f"revoke /l/a {'/l/c' if has_other else ''} --max-hold 40s --how revoke --yes"
+    )
 
     assert advice.startswith("Restart the old holder") is not has_other
     assert ("/l/a (needs the restart" in advice) is has_other

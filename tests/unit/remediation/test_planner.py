@@ -6,8 +6,6 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.core.evidence.coverage import CoverageGap, Part
-from lockdoctor.core.evidence.shared_sessions import LeaseReused
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import CORRUPT, ClusterAlarm
 from lockdoctor.core.model.verdict import VerdictKind
@@ -89,7 +87,13 @@ def test_plan_lists_every_key_of_a_lease_or_refuses_it_for_max_keys(fixture, max
     for name in (b"/a", b"/b"):
         fixture.cluster.put(name, lease_id=leak.lock.holder.lease_id)
 
-    plan = plan_for(fixture, report_for(fixture, leak), outside_keys=True, max_keys=max_keys)
+    plan = plan_for(
+        fixture,
+        report_for(fixture, leak),
+        action=Action.REVOKE,
+        outside_keys=True,
+        max_keys=max_keys,
+    )
 
     assert list_reasons(plan) == ([TooManyKeys] if max_keys < 3 else [])
     assert all(len(target.affected_keys) == 3 for target in plan.targets)
@@ -112,24 +116,3 @@ def test_lease_is_refused_if_its_keys_cannot_be_listed(fixture, is_keyless, is_d
     plan = plan_for(fixture, report, sessions=is_keyless, force=True)
 
     assert list_reasons(plan) == [KeysUnseen] * is_denied
-
-
-@pytest.mark.parametrize(
-    ("sharing", "action", "is_warned"),
-    [
-        ([False], Action.REVOKE, True),
-        ([False, True], Action.REVOKE, True),
-        ([True], Action.REVOKE, False),
-        ([False], Action.RELEASE, False),
-    ],
-)
-def test_plan_warns_if_it_ends_a_session_that_may_be_shared(fixture, sharing, action, is_warned):
-    gap = CoverageGap(what=Part.EARLIER_KEYS, count=None, why="timed out")
-    locks = [hold_mutex(fixture, b"/l/%d" % number) for number in range(len(sharing))]
-    if sharing[-1]:
-        reused = LeaseReused(b"/l/other", is_same_key=False)
-        locks[-1] = report_on(locks[-1].lock, VerdictKind.LEAKED_LOCK, reused)
-
-    plan = plan_for(fixture, report_for(fixture, *locks, coverage_gaps=(gap,)), action=action)
-
-    assert plan.coverage_gaps == (gap,) * is_warned

@@ -21,10 +21,5 @@ def name_companion_key(holder: LockKey) -> bytes:
 
     Source: Revolution1/etcd3-py, etcd3/stateful/lock.py.
     """
-    counter, intent = list_possible_companions(holder)
-    return counter if _REENTRANT_OWNER.search(holder.value) else intent
-
-
-def list_possible_companions(holder: LockKey) -> tuple[bytes, bytes]:
-    """Return the counter and the intent key, for a holder whose value is unknown, as in a plan."""
-    return holder.key + b"/holders", name_intent_key(holder)
+    is_reentrant = _REENTRANT_OWNER.search(holder.value)
+    return holder.key + b"/holders" if is_reentrant else name_intent_key(holder)

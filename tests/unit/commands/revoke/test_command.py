@@ -51,7 +51,7 @@ def test_flags_map_to_selection_fields() -> None:
         whole_prefix=True,
     )
 
-    assert build_selection(NO_PREFIX) == Selection(keeps_shared_sessions=True)
+    assert build_selection(NO_PREFIX) == Selection()
     assert build_selection(flags) == Selection(
         action=Action.QUARANTINE,
         leases=(LeaseId(0x32698F1C), LeaseId(7)),

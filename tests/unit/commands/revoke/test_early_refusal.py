@@ -35,14 +35,12 @@ def test_yes_that_could_write_still_waits_for_a_keepalive(incident, flags):
     assert holder not in incident.cluster.lease_ids
 
 
-def test_yes_without_a_limit_still_breaks_a_deadlock(incident):
-    first, second = incident.lock("/shop/a"), incident.lock("/shop/b")
-    incident.lock("/shop/b", first)
-    incident.lock("/shop/a", second)
+def test_yes_without_a_limit_still_breaks_a_self_deadlock(incident):
+    session = incident.lock("/shop/a", incident.lock("/shop/a/part"))
 
-    incident.run("revoke /shop/a --yes")
+    incident.run("revoke /shop/a --how revoke --yes")
 
-    assert first not in incident.cluster.lease_ids
+    assert session not in incident.cluster.lease_ids
 
 
 def test_show_takes_the_only_lock_under_a_prefix_but_revoke_does_not(incident):

@@ -79,7 +79,7 @@ def test_each_risk_in_a_report_protects_a_leaked_holder():
         "guessed election": (queued(lock=replace(guessed, kind=Kind.ELECTION)), ONLY_BY_NAME),
         "product": (queued(lock=replace(LOCK, has_fixed_kind=True)), "allow allow refuse refuse"),
         "new holder": (replace(queued(), is_successor=True), "refuse refuse allow allow"),
-        "waiting": (queued(waits_for=WAIT), "ask refuse refuse refuse"),
+        "waiting": (queued(waits_for=WAIT), "ask refuse ask refuse"),
         "grace period": (queued(is_in_grace_period=True), "allow allow ask skip"),
         "few keepalives": (queued(replace(LEAKED, has_few_keepalives=True)), OFFERED),
         "no limit": (queued(SUSPECT), OFFERED),

@@ -36,7 +36,7 @@ SESSION = Facts(
     has_session_leak=True,
     is_in_session_leak=True,
     is_leak_likely=True,
-    is_abandoned=True,
+    is_over_idle_limit=True,
 )
 FOREIGN = reasons.ForeignLimit("lockdoctor.toml")
 ACCEPTED = Accepted(date(2999, 1, 1), "known")
@@ -89,7 +89,7 @@ KEY_CASES = {
     "waiter": ({"is_waiter": True}, {}, ONLY_BY_NAME, {}),
     "possible_waiter": ({"may_be_waiter": True}, {}, ONLY_BY_NAME, {}),
     "within_limit": (PENDING, BLOCKING, ONLY_BY_FORCE, SUSPECT),
-    "in_cycle": ({"is_in_cycle": True}, {}, "ask allow skip skip", {}),
+    "in_cycle": ({"is_in_cycle": True}, {}, ASKED_BY_NAME, {}),
     "no_finding": (UNKNOWN, {}, ONLY_BY_FORCE, {}),
     "not_kept_alive": ({**UNKNOWN, "has_stopped": True}, {}, ASKED_BY_NAME, {}),
     "nearly_declared": ({"nearly_declared_by": b"/l/Job"}, {}, REFUSED, {}),
@@ -99,13 +99,14 @@ KEY_CASES = {
     "allowed_elsewhere": ({"allowed_by_cluster": "prod"}, {}, REFUSED, {}),
     "limit_from_another_config": ({"foreign_limit": FOREIGN}, {}, ASKED, {}),
     "writer_behind_reader": ({"waits_for": FOR_READER}, {}, REFUSED, {}),
-    "holder_is_waiting": ({"waits_for": HolderWaits(b"/l/b")}, {}, "ask refuse refuse refuse", {}),
+    "holder_is_waiting": ({"waits_for": HolderWaits(b"/l/b")}, {}, ASKED, {}),
     "holder_has_queued": (
         {"waits_for": HolderWaits(b"/l/b", is_attempt=True)},
         {},
-        REFUSED_BY_PREFIX,
+        ASKED,
         {},
     ),
+    "named_like_leader": ({"is_named_like_leader": True}, {}, OFFERED_BY_PREFIX, {}),
     "grace_period": ({"is_in_grace_period": True}, {}, OFFERED_BY_PREFIX, {}),
     "prefix_of_another_lock": ({"neighbor_of": b"/l/j"}, {}, OFFERED_BY_PREFIX, {}),
     "accepted": ({"accepted": ACCEPTED}, {}, ONLY_BY_FORCE, {}),
@@ -120,9 +121,9 @@ SESSION_CASES = {
     "impossible_write": (revoked(alarm="CORRUPT"), REFUSED),
     "session_without_leak": (
         {"has_session_leak": False, "is_in_session_leak": False},
-        ONLY_BY_FORCE,
+        ASKED_BY_NAME,
     ),
-    "session_not_abandoned": ({"is_abandoned": False}, OFFERED),
+    "session_not_abandoned": ({"is_over_idle_limit": False}, OFFERED),
     "limit_from_another_config": ({"foreign_limit": FOREIGN}, ASKED),
     "unlisted_keys": (revoked(key_count=None), REFUSED),
 }
@@ -137,7 +138,7 @@ def test_rule_for_keys_objects_to_its_risk_and_not_to_the_nearest_case(rule):
     assert outcomes(risky, **flags) == expected
     assert outcomes(replace(LEAK, **nearest), **flags) == ALLOWED
     is_forced = decide(risky, replace(named, force=True)).outcome is Outcome.ALLOW
-    assert is_forced == (rule.is_forceable or expected.startswith("allow allow"))
+    assert is_forced == (bool(rule.forceable_in) or expected.startswith("allow allow"))
 
 
 @pytest.mark.parametrize("rule", SESSION_RULES, ids=lambda rule: rule.find_risk.__name__)
@@ -147,7 +148,7 @@ def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session
 
     assert rule.find_risk(risky, Request()) is not None
     assert (outcomes(risky), outcomes(SESSION)) == (expected, ALLOWED)
-    assert outcomes(risky, force=True) == (ALLOWED if rule.is_forceable else expected)
+    assert outcomes(risky, force=True) == (ALLOWED if rule.forceable_in else expected)
 
 
 @pytest.mark.parametrize(
@@ -176,6 +177,19 @@ def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session
         ({"lease": LeaseFacts(key_count=11)}, {}, ALLOWED),
         ({**UNKNOWN, "has_stopped": True, "waits_for": FOR_READER}, {}, ONLY_BY_FORCE),
         (revoked(COMPANION), {}, "allow refuse allow refuse"),
+        (revoked(INSIDE._replace(is_wait=True)), {}, "allow refuse allow refuse"),
+        (
+            {"verdict": VerdictKind.SELF_DEADLOCK, **revoked(INSIDE._replace(is_wait=True))},
+            {},
+            ONLY_BY_NAME,
+        ),
+        ({"waits_for": HolderWaits(b"/l/b")}, {"force": True}, "allow allow ask refuse"),
+        ({"waits_for": HolderWaits(b"/l/b", True)}, {"force": True}, "allow allow ask refuse"),
+        (
+            {"waits_for": HolderWaits(b"/l/b", True)},
+            {"action": Action.RELEASE},
+            "allow allow ask refuse",
+        ),
         (revoked(OUTSIDE), {"outside_keys": True}, ALLOWED),
         ({"is_quarantine_futile": True}, {"action": Action.QUARANTINE}, REFUSED),
     ],
@@ -223,7 +237,9 @@ def test_force_under_a_prefix_selects_no_other_lock_and_no_key_of_a_product():
 
 
 def test_only_a_risk_that_asks_needs_an_answer():
-    for decision in decide_each_risk(caller=Caller.PROMPT).values():
+    decisions = decide_each_risk(caller=Caller.PROMPT)
+    del decisions["writer_behind_reader"]  # such a holder also waits, which asks
+    for decision in decisions.values():
         assert decision.needs_answer == (decision.outcome is Outcome.ASK)
 
 
@@ -265,11 +281,12 @@ def test_key_with_a_lock_under_its_name_needs_lock_key_and_a_known_kind(facts, f
 @pytest.mark.parametrize(
     ("facts", "expected"),
     [
-        ({"is_in_session_leak": False}, "refuse refuse ask skip"),
+        ({"is_in_session_leak": False}, OFFERED),
         ({"is_leak_likely": False}, OFFERED_BY_PREFIX),
+        ({"is_over_idle_limit": False, "is_abandoned": True}, "allow refuse allow skip"),
     ],
 )
-def test_script_revokes_an_abandoned_session_only_as_part_of_a_leak(facts, expected):
+def test_script_revokes_a_session_only_if_it_is_part_of_a_leak_and_over_its_limit(facts, expected):
     assert outcomes(replace(SESSION, **facts)) == expected
 
 
@@ -434,5 +451,7 @@ def test_treat_is_allowed_a_confirmed_leak():
 def test_waiter_is_deleted_only_by_name_or_with_an_override(facts, waiting, caller):
     facts = replace(facts, key=KEY, **waiting)
     for request in REQUESTS:
-        if decide(facts, replace(request, caller=caller)).outcome <= Outcome.ASK:
+        outcome = decide(facts, replace(request, caller=caller)).outcome
+        # Under a prefix, a prompt asks about a holder that waits.
+        if outcome <= (Outcome.ALLOW if "waits_for" in waiting else Outcome.ASK):
             assert request.is_named or request.force or request.whole_prefix

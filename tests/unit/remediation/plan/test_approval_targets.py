@@ -7,16 +7,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.queue import CycleEdge, WaitCycle
 from lockdoctor.core.evidence.renewals import NotRenewed
-from lockdoctor.core.evidence.shared_sessions import LeaseReused
 from lockdoctor.core.locks.actions import Action
-from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Kind, LockKey, Seniority
 from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.core.write_policy.reasons import KindUnknown, UnselectedKeys
+from lockdoctor.core.write_policy.reasons import KindUnknown
 from lockdoctor.core.write_policy.request import Caller
 from lockdoctor.remediation.plan.candidates import Candidate
 from lockdoctor.remediation.plan.model import Selection
@@ -26,7 +23,6 @@ from tests.support.remediation.planning import planned, reasons, the_candidate
 
 A, B = a_mutex(b"/my-lock/a"), a_mutex(b"/my-lock/b", revision=11)
 LEAKED, SUSPECT = VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK
-REUSED = LeaseReused(b"/my-lock/other", is_same_key=False)
 STOPPED = NotRenewed(30.0, 30.0, 60, NOON + 30)
 
 
@@ -36,16 +32,6 @@ def approve(*locks: LockReport, others: tuple[LockKey, ...] = (), **flags: Any):
     selection = Selection(**{"caller": Caller.PROMPT, "names": names, **flags})
     keys = (*(lock.lock.holder for lock in locks), *others)
     return planned(the_candidate(*locks, selection=selection), selection, keys=keys)
-
-
-@pytest.mark.parametrize("is_shared", [True, False])
-def test_prompt_keeps_a_session_if_any_of_its_locks_shows_that_it_is_shared(is_shared):
-    second = report_on(B, LEAKED, REUSED) if is_shared else report_on(B)
-
-    target = approve(report_on(A), second, keeps_shared_sessions=True)
-
-    assert target.action is (Action.RELEASE if is_shared else Action.REVOKE)
-    assert (target.is_session_shared, target.verdict) == (is_shared, LEAKED)
 
 
 @pytest.mark.parametrize("action", [Action.REVOKE, Action.RELEASE])
@@ -63,27 +49,6 @@ def test_refusal_of_possible_data_hides_one_that_force_would_lift():
     refusal = approve(*(report_on(lock, VerdictKind.HEALTHY) for lock in (A, data)))
 
     assert reasons(refusal) == (KindUnknown(data.name),)
-
-
-@pytest.mark.parametrize(
-    ("other", "is_part_of_deadlock"),
-    [(B.holder, True), (a_key(lock=b"/my-lock/c"), False), (a_key(B.name), False)],
-    ids=["its edge", "the queue of another session's edge", "data with the awaited lock's name"],
-)
-def test_deadlock_excuses_only_the_waiter_key_of_the_sessions_own_edge(other, is_part_of_deadlock):
-    second, third = LeaseId(2), LeaseId(3)
-    ring = (
-        CycleEdge(HOLDER, B.name, second),
-        CycleEdge(second, b"/my-lock/c", third),
-        CycleEdge(third, A.name, HOLDER),
-    )
-
-    outcome = approve(report_on(A, VerdictKind.DEADLOCK, WaitCycle(ring, 3, 30.0)), others=(other,))
-
-    if is_part_of_deadlock:
-        assert outcome.others == (other,)
-    else:
-        assert reasons(outcome) == (UnselectedKeys(1, other.key),)
 
 
 def stop(kind: VerdictKind = VerdictKind.EXPIRING, *, has_exited: bool = False) -> LockReport:
@@ -142,6 +107,6 @@ def test_yes_is_not_suggested_for_a_keyless_lease():
 def test_plan_contains_no_values():
     secret = a_key(b"/my-lock/token", value=b"secret")
 
-    target = approve(report_on(A), others=(secret,), force=True)
+    target = approve(report_on(A), others=(secret,), action=Action.REVOKE, force=True)
 
     assert [key.value for key in target.affected_keys] == [b"", b""]

@@ -1,4 +1,4 @@
-"""Journal entries: pairing intents with outcomes, and truncating values."""
+"""Journal entries: pairing intents with outcomes."""
 
 from __future__ import annotations
 
@@ -6,13 +6,8 @@ import pytest
 
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.remediation.plan.journal_entry import (
-    MAX_ENTRY_BYTES,
-    MAX_VALUE_BYTES,
     Line,
-    is_value_truncated,
     join_entries,
-    truncate_line,
-    truncate_values,
 )
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
@@ -60,30 +55,3 @@ def test_partial_outcome_lists_the_deleted_keys() -> None:
     (entry,) = join_entries(lines)
 
     assert entry.possibly_deleted_keys == (other,)
-
-
-def test_value_over_the_limit_is_truncated() -> None:
-    whole, long = truncate_values(
-        [a_key(value=bytes(MAX_VALUE_BYTES)), a_key(value=bytes(1 << 21))]
-    )
-
-    assert not is_value_truncated(whole)
-    assert is_value_truncated(long)
-    assert (len(long.value), long.value_size) == (MAX_VALUE_BYTES, 1 << 21)
-
-
-def test_only_intents_are_truncated() -> None:
-    keys, outcome = (a_key(value=bytes(MAX_VALUE_BYTES + 1)),), an_outcome()
-
-    assert truncate_line(an_intent(keys=keys)) == an_intent(keys=truncate_values(keys))
-    assert truncate_line(outcome) is outcome
-
-
-def test_values_of_an_entry_share_a_size_limit() -> None:
-    many = [a_key(value=bytes(MAX_VALUE_BYTES)) for _ in range(MAX_ENTRY_BYTES >> 20)]
-
-    *first, last, empty = truncate_values([*many, a_key(value=b"x"), a_key()])
-
-    assert not any(map(is_value_truncated, first))
-    assert is_value_truncated(last)
-    assert not is_value_truncated(empty)

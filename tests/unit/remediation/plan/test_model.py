@@ -59,7 +59,7 @@ def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None
     target = planned(the_candidate(a_lock_report(lock)))
 
     assert isinstance(target, Target)
-    assert (target.action, target.lease_id, target.granted_ttl_s) == (Action.REVOKE, HOLDER, 60)
+    assert (target.action, target.lease_id, target.granted_ttl_s) == (Action.RELEASE, HOLDER, 60)
     (approved_hold,) = target.approved_holds
     assert approved_hold == ApprovedHold(
         lock=lock.id,
@@ -172,7 +172,7 @@ def test_key_of_unknown_kind_is_refused_until_kind_is_configured(kind: VerdictKi
 def test_unknown_key_on_named_lease_is_deleted_only_with_force() -> None:
     data = a_key(b"/my-lock/x")
     guess = a_lock(b"/my-lock/x", holder=data, recipe=Recipe.LEASED_KEY, kind=Kind.UNKNOWN)
-    named = Selection(leases=(HOLDER,))
+    named = Selection(leases=(HOLDER,), action=Action.REVOKE)
     reports = (a_lock_report(guess, a_verdict(VerdictKind.UNDETERMINED, lock=guess)),)
     candidate = the_candidate(a_lock_report(), *reports, selection=named)
     keys = (a_key(), data)
@@ -267,7 +267,7 @@ def test_holder_is_ordered_before_its_waiters() -> None:
     selected = select_candidates(a_report(a_lock_report(lock)), named)
 
     assert [candidate.lease_id for candidate in selected.candidates] == [HOLDER, *waiters]
-    forced = replace(named, force=True)
+    forced = replace(named, action=Action.REVOKE, force=True)
     targets = [planned(candidate, forced) for candidate in selected.candidates]
     assert [
         (hold.is_holder, hold.waiters, hold.next_key, hold.lock)

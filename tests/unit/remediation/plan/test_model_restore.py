@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from lockdoctor.core.locks.actions import Result
-from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, truncate_values
+from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import RestoreSkipReason, SkippedKey, build_restore_plan
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
@@ -25,8 +27,8 @@ def test_only_requested_keys_are_planned() -> None:
 
 
 def test_key_with_truncated_value_is_skipped() -> None:
-    long = a_key(value=bytes(MAX_VALUE_BYTES + 1))
-    entry = Entry(an_intent(keys=truncate_values([long])), an_outcome())
+    long = replace(a_key(value=b"cut by 1.4.0"), value_size=1 << 21)
+    entry = Entry(an_intent(keys=(long,)), an_outcome())
 
     plan = build_restore_plan(entry, (), (), None)
 

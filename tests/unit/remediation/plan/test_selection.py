@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.keys import SessionsIdle
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm
@@ -126,6 +127,7 @@ def some_sessions() -> Report:
     Leases 1 and 2 are likely leaked, 3 is possibly leaked, 4 is accepted and 5 is idle.
     """
     leak = replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
+    leak = leak.with_evidence(SessionsIdle(3, 700.9, 600.0))
     return a_report(
         a_lock_report(),
         sessions=(
@@ -200,7 +202,12 @@ def test_revoke_needs_an_override_to_delete_other_keys(
 ) -> None:
     candidate = the_candidate(a_lock_report())
     keys = (*(a_key(other) for other in others), a_key())
-    strict = replace(override, max_keys=10) if override.max_keys > 10 else Selection()
+    override = replace(override, action=Action.REVOKE)
+    strict = (
+        replace(override, max_keys=10)
+        if override.max_keys > 10
+        else Selection(action=Action.REVOKE)
+    )
 
     assert reasons(planned(candidate, strict, keys=keys)) == (reason,)
     target = planned(candidate, override, keys=keys)

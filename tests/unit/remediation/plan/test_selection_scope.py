@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.keys import SessionsIdle
 from lockdoctor.core.evidence.queue import Waiters
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis
@@ -112,7 +114,7 @@ def test_lease_selects_its_certain_locks_or_else_guessed_ones_or_else_waiters(lo
 def test_lease_needs_its_own_answer_if_any_of_its_locks_does(second):
     report = a_report(report_on(MUTEX), report_on(a_mutex(b"/my-lock/b"), second))
 
-    (candidate,) = select(report, caller=Caller.PROMPT).candidates
+    (candidate,) = select(report, caller=Caller.PROMPT, action=Action.REVOKE).candidates
 
     assert candidate.needs_answer is (second is SUSPECT)
 
@@ -126,7 +128,9 @@ def test_offers_follow_the_leaks_and_each_lease_ranks_by_its_worst_lock():
 
     locks = suspect(b"/a", 1, 2), suspect(b"/b", 2, 1), suspect(b"/c", 2, 3)
 
-    assert list_leases(a_report(*locks, report_on(MUTEX)), caller=Caller.PROMPT) == [HOLDER, 2, 1]
+    report = a_report(*locks, report_on(MUTEX))
+
+    assert list_leases(report, caller=Caller.PROMPT, action=Action.REVOKE) == [HOLDER, 2, 1]
 
 
 @pytest.mark.parametrize(("history_days", "selected"), [(1, [HOLDER]), (4, [])])
@@ -189,9 +193,11 @@ def test_deadlock_justifies_a_write_only_by_name_and_never_hides_a_leak(
 
 
 def with_sessions(kind: VerdictKind = VerdictKind.LEAKED_SESSION) -> Report:
-    """Report on lease 1, abandoned and with this verdict; 2, idle; and 3, not seen kept alive."""
-    verdict = a_verdict(kind, leases=(LeaseId(1),), key=None)
-    sessions = a_session(1, is_abandoned=True), a_session(2), a_session(3, VerdictKind.UNDETERMINED)
+    """Report on lease 1, over its limit with this verdict; 2, idle; and 3, not seen kept alive."""
+    verdict = a_verdict(kind, leases=(LeaseId(1),), key=None).with_evidence(
+        SessionsIdle(3, 700.9, 600.0)
+    )
+    sessions = a_session(1), a_session(2), a_session(3, VerdictKind.UNDETERMINED)
     return a_report(sessions=sessions, session_verdicts=(replace(verdict, lock=None),))
 
 
@@ -207,12 +213,14 @@ def test_sessions_selects_only_leaked_leases_or_with_force_idle_ones(kind, force
     assert list_leases(with_sessions(kind), sessions=True, force=force) == selected
 
 
-def test_named_idle_lease_is_refused_although_others_leak():
-    selection = Selection(caller=Caller.PROMPT, leases=(LeaseId(2),))
+def test_named_idle_lease_is_only_asked_about_although_others_leak():
+    script = Selection(leases=(LeaseId(2),))
 
-    (candidate,) = select_candidates(with_sessions(), selection).candidates
+    (refused,) = select_candidates(with_sessions(), script).candidates
+    (asked,) = select_candidates(with_sessions(), replace(script, caller=Caller.PROMPT)).candidates
 
-    assert reasons(planned(candidate, selection)) == (NotFlagged(VerdictKind.IDLE_SESSION),)
+    assert reasons(planned(refused, script)) == (NotFlagged(VerdictKind.IDLE_SESSION),)
+    assert asked.needs_answer
 
 
 def test_leaked_and_idle_sessions_keep_their_verdicts_so_that_they_are_confirmed_apart():

@@ -1,4 +1,4 @@
-"""A script revokes a keyless lease for what that lease was seen to do, never for mere growth."""
+"""A script revokes a keyless lease only for a limit, never for growth or for one timeout."""
 
 from functools import partial
 
@@ -20,7 +20,7 @@ def open_sessions(incident, sessions, *, gives_up):
 
 
 @pytest.mark.parametrize("gives_up", [True, False])
-def test_script_takes_the_sessions_that_gave_up_and_none_of_a_growing_pool(incident, gives_up):
+def test_script_takes_no_session_of_a_growing_pool_even_if_it_timed_out(incident, gives_up):
     pool, others = [], []
     incident.lock("/l/job")
     open_sessions(incident, pool, gives_up=False)
@@ -28,8 +28,7 @@ def test_script_takes_the_sessions_that_gave_up_and_none_of_a_growing_pool(incid
 
     screen = incident.run(SCRIPT)
 
-    assert set(pool) <= incident.cluster.lease_ids
-    assert (set(others) <= incident.cluster.lease_ids) != gives_up
+    assert {*pool, *others} <= incident.cluster.lease_ids
     (step,) = revoke_steps(screen)
     assert "--sessions" in step
     assert "--force" not in screen

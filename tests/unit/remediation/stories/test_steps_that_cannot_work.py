@@ -45,7 +45,7 @@ def test_writer_with_a_long_ttl_is_offered_only_if_no_reader_blocks_it(incident,
 
     screen = unwrapped(incident.run(f"revoke {LOCK} --window 5s", f"{LOCK}\n"))
 
-    assert (writer in incident.cluster.lease_ids) == has_reader
+    assert any(key.endswith(b"%x" % writer) for key in incident.cluster.key_names) == has_reader
     assert (reader in screen) == has_reader
 
 

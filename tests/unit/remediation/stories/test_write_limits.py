@@ -89,7 +89,7 @@ def test_max_frees_the_oldest_leaks_then_offers_and_never_more(states, limit, ca
     fixture = RemediationFixture()
     locks = hold_locks(fixture, states)
 
-    revoke(fixture, locks, caller=caller, max_targets=limit)
+    revoke(fixture, locks, caller=caller, action=Action.REVOKE, max_targets=limit)
 
     offers = find(states, SUSPECT) if caller is Caller.PROMPT else []
     assert list_freed(fixture, locks) == sorted((find(states, LEAK) + offers)[:limit])

@@ -180,17 +180,17 @@ def test_sessions_are_scanned_with_the_locks_that_they_may_use(prefix, tables):
 @pytest.mark.parametrize(
     ("flags", "action"),
     [
-        ({}, Action.RELEASE),
+        ({}, None),
         ({"how": "revoke"}, Action.REVOKE),
         ({"outside_keys": True}, Action.REVOKE),
     ],
     ids=str,
 )
-def test_prompt_keeps_a_shared_session_unless_a_flag_asks_for_its_lease(flags, action):
+def test_only_how_and_include_outside_keys_choose_the_write(flags, action):
     selection = runner.build_selection(RevokeFlags(**flags), may_prompt=True)
 
     assert selection.caller is Caller.PROMPT
-    assert selection.choose_action(is_session_shared=True) is action
+    assert selection.action is action
 
 
 @pytest.mark.parametrize(

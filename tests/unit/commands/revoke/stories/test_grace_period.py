@@ -209,7 +209,7 @@ def test_plan_does_not_suggest_yes_for_a_worker_that_still_waits(incident):
 
     screen = unwrapped(incident.run("revoke /v/orders --how release"))
 
-    assert "may only be waiting" in screen
+    assert "may only be stuck behind" in screen
     assert "--yes" not in screen
 
 

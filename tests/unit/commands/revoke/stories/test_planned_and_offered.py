@@ -137,7 +137,7 @@ def test_offers_do_not_crowd_out_a_confirmed_leak():
         older = [f"/l/{number}" for number in range(3)]
         lease = fixture.leak(b"/l/a/part")  # a self-deadlock, which needs no limit
         fixture.cluster.put(b"/l/a/%x" % lease, lease_id=lease)
-        plan, _ = await fixture.command(*older, "/l/a", "--max", "2")
+        plan, _ = await fixture.command(*older, "/l/a", "--max", "2", "--how", "revoke")
 
         assert (names(plan.targets), names(plan.offered), plan.beyond_most) == ("a", "0", 2)
 
@@ -152,13 +152,13 @@ def deadlock(fixture):
 
 
 @pytest.mark.parametrize("name", ["/l/a", "/l/b"])
-def test_either_side_of_a_proven_deadlock_is_planned_by_name(name):
+def test_either_side_of_a_proven_deadlock_is_planned_with_how_and_force(name):
     async def scenario(fixture):
         leases = dict(zip(("/l/a", "/l/b"), deadlock(fixture), strict=True))
-        plan, _ = await fixture.command(name, "--yes")
+        plan, _ = await fixture.command(name, "--how", "revoke", "--force", "--yes")
 
         (target,) = plan.targets
-        assert (target.lease_id, target.verdict) == (leases[name], VerdictKind.DEADLOCK)
+        assert target.lease_id == leases[name]
         assert (await fixture.treat(plan)).is_successful
         assert len(fixture.keys) == 2
 

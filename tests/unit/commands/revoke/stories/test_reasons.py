@@ -39,20 +39,17 @@ def test_script_lists_each_finding_that_it_leaves_alone_with_the_real_reason(inc
     assert len(keys_of(incident)) == 3
 
 
-@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("has_other_key", [True, False])
 @pytest.mark.parametrize("flags", ["--force", "--max-hold 5s"])
-def test_dry_run_says_if_yes_would_end_a_session_that_it_keeps(incident, is_shared, flags):
+def test_dry_run_says_if_yes_would_need_how(incident, has_other_key, flags):
     session = incident.cluster.session(15)
-    if is_shared:
-        incident.job("/l/other", session)
+    (incident.lock if has_other_key else incident.job)("/l/other", session)
     incident.lock("/l/job", session)
 
     screen = unwrapped(incident.run(f"revoke /l/job {flags} --dry-run"))
 
-    assert ("lease stays" in screen, "--how release" in screen.partition("Dry run")[2]) == (
-        is_shared,
-        is_shared and flags == "--force",
-    )
+    assert "lease stays" in screen
+    assert ("--how release" in screen.partition("Dry run")[2]) is has_other_key
 
 
 def test_unrecognized_key_is_freed_by_the_printed_steps(incident):

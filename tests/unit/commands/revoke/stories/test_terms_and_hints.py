@@ -125,20 +125,3 @@ def test_refusal_suggests_no_kind_for_a_prefix_or_an_unlikely_lock(incident, key
     screen = unwrapped(incident.run(f"revoke {selection} --max-hold 5s --yes"))
 
     assert ("may be data" in screen, "--kind" in screen) == (True, False)
-
-
-@pytest.mark.parametrize(
-    ("sizes", "lost"),
-    [([2**20], []), ([2**20 + 1], ["/my-lock/job00"]), ([2**20] * 17, ["/my-lock/job16"])],
-)
-@pytest.mark.parametrize("typed", [None, "\n"])
-def test_plan_names_the_values_that_cannot_be_restored(incident, sizes, lost, typed):
-    lease = incident.cluster.session(15)
-    for number, size in enumerate(sizes):
-        incident.cluster.put(b"/my-lock/job%02d" % number, b"v" * size, lease)
-
-    line = "revoke -p /my-lock/ --kind lock --max-hold 5s --how revoke --max-keys 20"
-    screen = unwrapped(incident.run(line, typed))
-
-    assert "DELETES" in screen
-    assert re.findall(r"(\S+) cannot be restored", screen) == lost

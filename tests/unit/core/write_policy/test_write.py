@@ -1,0 +1,203 @@
+"""The write that each kind of target gets without --how, and that no row of the table is idle."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.write_policy import write as policy
+from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey
+from lockdoctor.core.write_policy.request import Caller, Request
+from lockdoctor.core.write_policy.rules import ASK, OK, REFUSE, Outcome
+from lockdoctor.core.write_policy.write import DEFAULT_WRITES, PROMPT_ONLY, choose_write
+
+LEASE = LeaseId(7)
+LEAK = Facts(
+    key=b"/l/job/7", lock=b"/l/job", lease_id=LEASE, verdict=VerdictKind.LEAKED_LOCK, is_proven=True
+)
+REGISTRATION = OtherKey(b"/services/web-1", is_outside=True)
+COMPANION = OtherKey(b"/l/job/holders", is_outside=False, is_companion=True)
+WAIT = OtherKey(b"/l/mail/7", is_outside=False, is_wait=True)
+BY_NAME = Request(names=(LEAK.lock,), force=True)
+"""With --force, so that only the table decides."""
+BY_ID = Request(leases=(LEASE,), force=True)
+
+
+def a_lease(*others, holds_ever=None, selected=1):
+    return LeaseFacts(key_count=selected + len(others), other_keys=others, hold_count=holds_ever)
+
+
+def leak(**facts):
+    return [replace(LEAK, **facts)]
+
+
+CASES = {
+    # the selected keys, their lease, the request; the result at a prompt, and in a script
+    "keyless lease": ([Facts(lease_id=LEASE)], LeaseFacts(), BY_ID, "revoke", "revoke"),
+    "keyless lease of --sessions": (
+        [Facts(lease_id=LEASE)],
+        LeaseFacts(),
+        Request(force=True),
+        "revoke",
+        "revoke",
+    ),
+    "leader's key without a lease": (
+        leak(lease_id=NO_LEASE, is_election=True),
+        LeaseFacts(),
+        BY_NAME,
+        "release",
+        "release",
+    ),
+    "lease ID of one hold": (leak(), a_lease(holds_ever=9), BY_ID, "revoke", "revoke"),
+    "lease ID of two holds": (leak() * 2, a_lease(selected=2), BY_ID, "refuse", "refuse"),
+    "lease ID of a waiter": (leak(is_waiter=True), a_lease(holds_ever=1), BY_ID, *["refuse"] * 2),
+    "lease ID of a replica": (leak(), a_lease(REGISTRATION), BY_ID, "refuse", "refuse"),
+    "lease ID in a cycle": (leak(), a_lease(WAIT), BY_ID, "refuse", "refuse"),
+    "only hold ever": (leak(), a_lease(holds_ever=1), BY_NAME, "revoke", "revoke"),
+    "leader on its own lease": (
+        leak(is_election=True),
+        a_lease(holds_ever=1),
+        BY_NAME,
+        "revoke",
+        "revoke",
+    ),
+    "lease per hold": (leak(has_lease_per_hold=True), a_lease(), BY_NAME, "revoke", "revoke"),
+    "lease per hold, but reused": (
+        leak(has_lease_per_hold=True),
+        a_lease(holds_ever=2),
+        BY_NAME,
+        "release",
+        "release",
+    ),
+    "lease per hold, with a second key": (
+        leak(has_lease_per_hold=True),
+        a_lease(REGISTRATION),
+        BY_NAME,
+        "release",
+        "refuse",
+    ),
+    "first hold of a reused session": (
+        leak(is_shared_in_source=True),
+        a_lease(holds_ever=1),
+        BY_NAME,
+        "release",
+        "release",
+    ),
+    "cycle": (leak(), a_lease(WAIT), BY_NAME, "leak or deadlock", "refuse"),
+    "leader in a cycle": (
+        leak(is_named_like_leader=True),
+        a_lease(WAIT),
+        BY_NAME,
+        "leak or deadlock",
+        "refuse",
+    ),
+    "replica in a cycle": (leak(), a_lease(WAIT, REGISTRATION), BY_NAME, "release", "refuse"),
+    "leader": (leak(is_election=True), a_lease(), BY_NAME, "release or revoke", "refuse"),
+    "leader's name": (
+        leak(is_named_like_leader=True),
+        a_lease(),
+        BY_NAME,
+        "release or revoke",
+        "refuse",
+    ),
+    "leader on a replica": (
+        leak(is_election=True),
+        a_lease(REGISTRATION),
+        BY_NAME,
+        "only release",
+        "refuse",
+    ),
+    "companion key": (leak(), a_lease(COMPANION), BY_NAME, "release 1", "refuse"),
+    "hidden keys": (leak(), LeaseFacts(key_count=None), BY_NAME, "release", "refuse"),
+    "between retries": (leak(is_wait_mutual=True), a_lease(), BY_NAME, "release", "refuse"),
+    "two leaks on a session": (leak() * 2, a_lease(selected=2), BY_NAME, "release", "release"),
+    "no proof": (leak(), a_lease(), BY_NAME, "release", "release"),
+    "an earlier hold": (leak(), a_lease(holds_ever=2), BY_NAME, "release", "release"),
+}
+
+
+def describe(write):
+    if write.outcome is Outcome.REFUSE:
+        return "refuse" if len(write.reasons) == 1 else "refuse for several reasons"
+    if write.question:
+        words = [write.question.words[action] for action in write.question.list_actions()]
+        return " or ".join(words) if write.alternative else f"only {words[0]}"
+    asks = "ask " if write.outcome is Outcome.ASK else ""
+    return f"{asks}{write.action.value} {len(write.others) or ''}".strip()
+
+
+def decide(selected, lease, request):
+    """Return the result at a prompt, and in a script."""
+    callers = (Caller.PROMPT, Caller.SCRIPT)
+    return [describe(choose_write(selected, lease, replace(request, caller=it))) for it in callers]
+
+
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_default_write(case):
+    assert decide(*case[:3]) == list(case[3:])
+
+
+def list_mutants():
+    """Yield the table without each row, with its other action, and with each other response."""
+    for index, row in enumerate(DEFAULT_WRITES):
+        other = Action.RELEASE if row.action is Action.REVOKE else Action.REVOKE
+        variants = {"other action": [row._replace(action=other)]}
+        if row is not DEFAULT_WRITES[-1]:
+            variants["removed"] = []
+        for name, response in {"ok": OK, "ask": ASK, "refuse": REFUSE, "only": PROMPT_ONLY}.items():
+            if response != row.response:
+                variants[name] = [row._replace(response=response)]
+        for name, rows in variants.items():
+            table = (*DEFAULT_WRITES[:index], *rows, *DEFAULT_WRITES[index + 1 :])
+            yield pytest.param(table, id=f"{row.fits.__name__}: {name}")
+
+
+@pytest.mark.parametrize("table", list(list_mutants()))
+def test_every_change_to_a_row_fails_a_case(monkeypatch, table):
+    monkeypatch.setattr(policy, "DEFAULT_WRITES", table)
+
+    assert any(decide(*case[:3]) != list(case[3:]) for case in CASES.values())
+
+
+LEASES = st.builds(
+    lambda others, holds_ever: a_lease(*others, holds_ever=holds_ever),
+    st.lists(st.sampled_from([REGISTRATION, COMPANION, WAIT]), unique=True),
+    st.sampled_from([None, 1, 2]),
+) | st.just(LeaseFacts(key_count=None))
+FLAGS = ("is_election", "has_lease_per_hold", "is_shared_in_source", "is_wait_mutual")
+HOLDS = st.builds(leak, **dict.fromkeys(FLAGS, st.booleans()))
+
+
+@given(HOLDS, LEASES, st.sampled_from(Caller), st.booleans(), st.booleans())
+def test_default_deletes_no_key_of_another_hold(selected, lease, caller, force, whole_prefix):
+    request = Request(caller=caller, force=force, whole_prefix=whole_prefix)
+
+    write = choose_write(selected, lease, request)
+
+    if write.outcome <= Outcome.ASK:
+        assert set(write.others) <= ({COMPANION.key} if caller is Caller.PROMPT else set())
+        assert write.action is Action.RELEASE or lease.key_count == 1
+
+
+@given(HOLDS, LEASES)
+def test_alternative_is_what_how_revoke_would_do(selected, lease):
+    request = Request(caller=Caller.PROMPT, names=(LEAK.lock,))
+
+    write = choose_write(selected, lease, request)
+
+    explicit = choose_write(selected, lease, replace(request, action=Action.REVOKE))
+    if write.action is Action.RELEASE:
+        assert write.alternative == (explicit if explicit.outcome <= Outcome.ASK else None)
+
+
+def test_only_the_waits_of_a_cycle_are_deleted_together_with_the_hold():
+    request = replace(BY_NAME, action=Action.REVOKE, outside_keys=True)
+
+    write = choose_write(leak(), a_lease(WAIT, REGISTRATION), request)
+
+    assert (write.others, write.guarded) == ((WAIT.key, REGISTRATION.key), (WAIT.key,))
