@@ -128,8 +128,10 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
             if increase.asked_at >= since:
                 count += increase.renewals
             elif increase.last_renewal.earliest >= since:
-                # Of this increase's renewals, only the last is known to be after `since`.
-                count += 1
+                # A shared session is older than its hold, and the history drops most samples. But
+                # the lease survived until its last renewal, so it had another in each TTL before.
+                span_s = increase.last_renewal.earliest - since
+                count += min(increase.renewals, 1 + int(span_s // (self.granted_ttl_s or math.inf)))
         return count
 
     def may_be_renewed_since(self, since: float) -> bool:

@@ -165,7 +165,9 @@ def test_renewals_since_counts_only_those_proven_to_be_later() -> None:
     lease_trace = traced(sample(0, 30), sample(3600, 30), sample(3640, 50))
 
     assert lease_trace.renewals_since(0.0) == lease_trace.renewals == 61
-    assert lease_trace.renewals_since(1.0) == 2
+    # Resets at 3,570s and 3,630s are proven. The lease survived, so it had one per TTL before.
+    assert lease_trace.renewals_since(3450.0) == 4
+    assert lease_trace.renewals_since(3520.0) == 2
     assert lease_trace.renewals_since(3575.0) == 1
     assert lease_trace.renewals_since(3640.0) == 0
 
@@ -246,6 +248,18 @@ def test_proven_renewals_never_exceed_actual_renewals(
     lease_trace = build_trace(LEASE, samples, Leadership.from_samples(samples, [probe]))
 
     assert lease_trace.renewals <= life.renewals_between(moments[0], moments[-1])
+
+
+@examples(500)
+@given(life=lives(), moments=st.lists(times(0.0, 400.0), min_size=3, max_size=6))
+def test_renewals_since_any_moment_never_exceed_the_actual_ones(
+    life: SimulatedLease, moments: list[float]
+) -> None:
+    steady = SimulatedLease(life.granted_ttl_s, life.granted_at, life.renewals)
+    since, sampled_at = moments[0], sorted(moments[1:])
+    lease_trace = traced(*(steady.read(at, asked_s=0.0, answered_s=0.0) for at in sampled_at))
+
+    assert lease_trace.renewals_since(since) <= sum(at >= since for at in steady.renewals)
 
 
 def _on_another_clock(
