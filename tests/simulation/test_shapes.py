@@ -43,11 +43,12 @@ def test_replicas_that_take_turns_on_one_session_each_are_no_deadlock(leak: str)
     [
         ("try", 500.0, set()),
         ("try", 2 * END_S, {"blocked-queue"}),
-        ("timeout", 500.0, {"deadlock"}),
+        ("timeout", 500.0, set()),
+        ("timeout", 2 * END_S, {"blocked-queue"}),
     ],
-    ids=["polling", "polling for over 10m", "retrying"],
+    ids=["polling", "polling for over 10m", "retrying", "retrying for over 10m"],
 )
-def test_long_jobs_on_shared_sessions_are_a_deadlock_only_if_they_wait_for_each_other(
+def test_long_jobs_on_shared_sessions_are_no_deadlock_if_their_requests_give_up(
     call: str, long_jobs_s: float, alerts: set[str]
 ) -> None:
     shape = Shape(call=call, replicas=2, goroutines=1)
@@ -57,5 +58,5 @@ def test_long_jobs_on_shared_sessions_are_a_deadlock_only_if_they_wait_for_each_
 
     for command in ("check", "serve"):
         assert {mistake.what for mistake in found if mistake.command == command} == alerts
-    assert any(mistake.what == "deadlock" for mistake in found) == (call == "timeout")
+    assert not any(mistake.what == "deadlock" for mistake in found)
     assert {mistake.lock for mistake in found} == {service.home + job.encode() for job in LONG_JOBS}

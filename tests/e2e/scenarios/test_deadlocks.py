@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -29,7 +30,7 @@ def nested(go: GoClient, names: Sequence[bytes]) -> Iterator[list[LockClientProc
     with ExitStack() as stack:
         lockers = []
         for name, then in zip(names, [*names[1:], names[0]], strict=True):
-            flags = {"then": then.decode(), "on_signal": True, "ttl": TTL_S}
+            flags = {"then": then.decode(), "on_signal": True, "ttl": TTL_S, "pprof": "127.0.0.1:0"}
             lockers.append(stack.enter_context(go.start("nest", name, **flags)))
         for locker in lockers:
             locker.wait_for("locked")
@@ -58,8 +59,12 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
         eventually(lambda: waiters(etcd, prefix) == 5, within_s=20)
         result = scan(etcd.endpoint, prefix)
         user = Account(tmp_path, Path(sys.executable).parent, {}, as_user=())
-        screen = user.paste(f"lockdoctor scan {prefix.decode()} --endpoints {etcd.endpoint}").stdout
+        command = f"lockdoctor scan {prefix.decode()} --endpoints {etcd.endpoint}"
+        screen = user.paste(command).stdout
+        profiles = (f"--pprof {locker.wait_for('pprof')[0]['address']}" for locker in two)
+        stacks = user.paste(f"{command} {' '.join(profiles)}").stdout
 
+        assert len(re.findall(r"Stack: +nest \(leaks.go:\d+\).*\n.* waits in Lock", stacks)) == 2
         assert (result.status, result.findings) == (1, ["deadlock"] * 2 + ["suspected-leak"] * 5)
         assert result.verdicts == dict.fromkeys(rings[2] + rings[3], "deadlock")
         for finding in result.document["findings"][:2]:
@@ -75,7 +80,7 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
                 assert (wait["waits_for"], wait["is_holder"]) == (name, True)
 
             chosen = rings[parties][0].decode()
-            (step,) = (line for line in list_commands(screen) if f"revoke {chosen} " in line)
+            (step,) = (line for line in list_commands(screen) if f"{chosen} --how revoke" in line)
             user.paste(step, lambda _, chosen=chosen: chosen)
             loser, *_, winner = lockers
             assert len(winner.wait_for("locked", 2)) == 2
@@ -114,12 +119,9 @@ def test_wait_chain_behind_leaked_lock_is_a_critical_leak_and_no_deadlock(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("go")
-@pytest.mark.parametrize(
-    ("call", "findings"),
-    [("timeout", ["deadlock", *["leaked-lock"] * 2]), ("try", ["leaked-lock"] * 2)],
-)
-def test_retries_deadlock_but_polls_do_not_and_a_prefix_frees_neither(
-    etcd: EtcdServer, prefix: bytes, tmp_path: Path, call: str, findings: list[str]
+@pytest.mark.parametrize("call", ["timeout", "try"])
+def test_retries_and_polls_are_no_deadlock_and_a_prefix_frees_neither(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path, call: str
 ) -> None:
     flags = {"endpoint": etcd.endpoint, "prefix": prefix.decode(), "ttl": 10, "call": call}
     flags |= {"cross": "a,b", "replicas": 2, "goroutines": 0, "hold": "1s"}
@@ -131,7 +133,7 @@ def test_retries_deadlock_but_polls_do_not_and_a_prefix_frees_neither(
         operator = Operator(tmp_path, etcd.endpoint)
         revoked = operator.revoke("--prefix", prefix, *limits, "--yes", "--how=release")
 
-    assert result.findings == findings
+    assert result.findings == ["leaked-lock"] * 2
     assert (revoked.planned, revoked.refused) == ([], ["holder-is-stuck"] * 2)
 
 

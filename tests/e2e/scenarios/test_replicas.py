@@ -74,20 +74,20 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
         mails = user.paste("lockdoctor check --changes | cat").stdout
         time.sleep(WARNING_S)
         mails += user.paste("lockdoctor check --changes | cat").stdout
-        # Retries count after 30s, and the scan may begin between two of them.
-        scan = user.paste("lockdoctor scan /shop/ --window 35s").stdout
+        scan = user.paste("lockdoctor scan /shop/").stdout
         source = user.paste(f"lockdoctor scan /shop/ --source {SOURCES / 'replicas'} | cat").stdout
         steps = [step for step in list_commands(scan) if step.startswith("lockdoctor revoke")]
         for step in steps:
             lock = step.split()[2]
-            user.paste(step, lambda _, lock=lock: lock if lock in leaks else "")
+            is_right = lock in leaks and "--how revoke" not in step  # it is no deadlock
+            user.paste(step, lambda _, answer=lock if is_right else "": answer)
         after = read_holders(etcdctl, etcd.endpoint, list(before))
         leases = subprocess.check_output([etcdctl, f"--endpoints={etcd.endpoint}", "lease", "list"])
 
     transcript = "\n".join(f"$ {run.args[0]}\n{run.stdout}" for run in user.transcript)
     print(transcript)  # noqa: T201  # pytest shows this after a failure
-    assert "may be deadlocked" in " ".join(scan.split())
-    assert [step.split()[2] for step in steps] == sorted(leaks if elects else leaks + jobs)
+    assert ("may be deadlocked" in " ".join(scan.split())) == (patience == "1h")
+    assert {step.split()[2] for step in steps} == set(leaks if elects else leaks + jobs)
     # The locks are in the table's order, and the first of one bug has its line.
     (first,) = re.findall(r"(\S+)\n +Code: +main.go:\d+  charge  can", source)
     for leak in leaks:
