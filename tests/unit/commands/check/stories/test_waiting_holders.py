@@ -252,13 +252,14 @@ def test_one_mail_has_a_step_and_the_wait_of_a_leak_on_each_replica(
 
 
 def test_leak_whose_replica_asks_for_a_jobs_lock_has_its_step_in_every_mail(incident, configure):
-    configure(f'{LIMITS}[notify]\nnotify_repeat = "5m"\n')
+    leak = f'[[lock]]\nname = "{LEAK}"\nmax_hold = "2m"\n'
+    configure(f'{SCOPE}{leak}[notify]\nnotify_repeat = "2m"\n')
     sessions = hold(incident, JOB, LEAK)
 
-    printed = serve_requests(incident, [(JOB, sessions[LEAK])], every_s=90, minutes=25)
+    printed = serve_requests(incident, [(JOB, sessions[LEAK])], every_s=90, minutes=10)
 
     assert any(printed[:4])
-    assert [list_offered(mail) for mail in printed if mail] == [[LEAK]] * 5
+    assert [list_offered(mail) for mail in printed if mail] == [[LEAK]] * 4
 
 
 def test_chat_has_a_step_for_a_leak_on_each_replica(incident, configure):
