@@ -53,15 +53,6 @@ EVIDENCE_TYPES = tuple(
 )
 """Every evidence class, grouped by the module that defines it."""
 
-_RETIRED = {
-    "description": "Similar holds ended without a proven release. Only reports of 0.5.0 have this.",
-    "fields": {
-        "kind": {"const": "endings-unknown"},
-        "text": "sentence",
-        "holds": "integer: How many.",
-    },
-}
-
 _SHORTHAND_TYPES = {
     int: "integer",
     float: "number",
@@ -81,7 +72,7 @@ def evidence_schema() -> dict[str, Any]:
         "enum": [kind.value for kind in VerdictKind],
     }
     return {
-        "evidence": {"oneOf": [*map(_build_evidence_schema, kinds), _RETIRED]},
+        "evidence": {"oneOf": list(map(_build_evidence_schema, kinds))},
         "verdict_kind": verdicts,
     }
 
@@ -93,12 +84,8 @@ def _build_evidence_schema(kind: type[Evidence]) -> dict[str, Any]:
         name: _add_description(field, name, descriptions)
         for name, field in _translate_struct(kind).items()
     }
-    optional = docs.get("optional", ())  # fields that the reports of earlier releases lack
-    for name, _, item_field in (path.partition(".") for path in optional if "." in path):
-        fields[name]["list"].setdefault("optional", []).append(item_field)
     return {
         "description": docs["description"],
-        "optional": optional,
         "fields": {"kind": {"const": kind.json_name()}, "text": "sentence", **fields},
     }
 

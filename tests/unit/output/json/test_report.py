@@ -96,12 +96,15 @@ def test_every_kind_of_evidence_matches_the_schema(evidence: Evidence) -> None:
     assert entry["text"] == evidence.sentence()
 
 
-def test_schema_has_the_evidence_kinds_of_the_code_and_the_retired_one() -> None:
+def test_schema_has_the_evidence_kinds_of_the_code() -> None:
     kinds = [kind["properties"]["kind"]["const"] for kind in SCHEMA["$defs"]["evidence"]["oneOf"]]
 
-    assert sorted(kinds) == sorted(
-        ["endings-unknown", *(kind.json_name() for kind in EVIDENCE_KINDS)]
-    )
+    assert sorted(kinds) == sorted(kind.json_name() for kind in EVIDENCE_KINDS)
+
+
+def test_every_field_of_evidence_is_required() -> None:
+    for kind in _objects(SCHEMA["$defs"]["evidence"]):
+        assert kind["required"] == list(kind["properties"])
 
 
 def test_evidence_has_structured_fields() -> None:
