@@ -498,7 +498,7 @@ CREATE TABLE IF NOT EXISTS lineage_address (  -- where runs reached a lineage; I
 ) WITHOUT ROWID;
 
 CREATE TABLE IF NOT EXISTS shared_hold (  -- holds whose session a run found to be shared
-    lineage_id INTEGER NOT NULL,  -- negated unless --source showed it: see put_shared_hold
+    lineage_id INTEGER NOT NULL,
     key BLOB NOT NULL,
     create_revision INTEGER NOT NULL,
     evidence TEXT NOT NULL,  -- JSON
@@ -552,3 +552,6 @@ DROP TABLE hold_process_id;
 UPDATE ended_hold
 SET was_reported = CASE WHEN was_reported = 2 OR at_least_s >= 600 THEN 1 ELSE 0 END
 WHERE was_reported <> 0;
+
+-- A negated lineage ID marked signs of sharing that did not come from --source. No rule uses those.
+DELETE FROM shared_hold WHERE lineage_id < 0;

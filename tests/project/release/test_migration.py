@@ -156,6 +156,17 @@ def test_hold_that_0_5_0_flagged_is_reported_only_if_a_check_would_have_warned(
     assert {past.was_reported for record in records for past in record.holds} == {was_reported}
 
 
+def test_only_the_sharing_that_the_source_showed_is_kept(released: Released) -> None:
+    place = released(
+        LAST_OF_FORMAT_11,
+        "INSERT INTO shared_hold VALUES (1, x'61', 5, 'source', 2), (-1, x'61', 5, 'etcd', 2)",
+    )
+
+    open_history(place, NOW).close()
+
+    assert [row["evidence"] for row in read_tables(place)["shared_hold"]] == ["source"]
+
+
 def test_runs_that_start_at_once_are_all_stored(released: Released) -> None:
     place = released(LAST_OF_FORMAT_11)
     before = count_runs(place)
