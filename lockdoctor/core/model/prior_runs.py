@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
-from enum import Enum, auto
+from enum import Enum
 from typing import NamedTuple, TypeVar
 
 from msgspec import Struct
@@ -156,13 +156,13 @@ class KeylessCount(NamedTuple):
 
 
 class WaitKind(Enum):
-    """The kind of wait that earns a hold its grace period."""
+    """The kind of wait that earns a hold its grace period. The history stores the values."""
 
-    STUCK_HOLD = auto()
+    STUCK_HOLD = "stuck-hold"
     """A wait behind a stuck hold, or a writer's wait for readers."""
-    MOVING_QUEUE = auto()
+    MOVING_QUEUE = "moving-queue"
     """A long wait that no single hold caused. It does not use up the period after a leak."""
-    ENDED_IN_RUN = auto()
+    ENDED_IN_RUN = "ended-in-run"
     """A wait that only a run in progress saw. Any later wait counts as the hold's first."""
 
 

@@ -7,13 +7,9 @@ from collections.abc import Iterable, Sequence
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import LockId, Recipe
-from lockdoctor.core.model.prior_runs import BlockedHold, WaitKind
 from lockdoctor.core.model.verdict import VerdictKind
 
 _KINDS = {kind.value: kind for kind in VerdictKind}
-
-_WAIT_MARKERS = {WaitKind.MOVING_QUEUE: -1, WaitKind.ENDED_IN_RUN: -2}
-"""What the column `blocker_revision` contains for the waits that have no such revision."""
 
 
 def encode_id(number: int) -> str:
@@ -53,16 +49,3 @@ def decode_verdict_kind(text: str) -> VerdictKind | None:
 def decode_lock_id(name: bytes, recipe: str) -> LockId:
     """Return the ID of a stored lock, whose recipe may be unknown to this run."""
     return LockId(name, Recipe(recipe))
-
-
-def encode_blocker(blocked: BlockedHold) -> int:
-    """Encode a wait's kind and its blocker's revision as the column `blocker_revision`."""
-    return _WAIT_MARKERS.get(blocked.kind, blocked.blocker_revision)
-
-
-def decode_blocked_hold(blocker: int, unblocked_at: float | None) -> BlockedHold:
-    """Return a hold's state, given its column `blocker_revision`."""
-    for kind, marker in _WAIT_MARKERS.items():
-        if blocker == marker:
-            return BlockedHold(kind, unblocked_at=unblocked_at)
-    return BlockedHold(WaitKind.STUCK_HOLD, blocker, unblocked_at)

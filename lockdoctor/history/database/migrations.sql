@@ -555,3 +555,10 @@ WHERE was_reported <> 0;
 
 -- A negated lineage ID marked signs of sharing that did not come from --source. No rule uses those.
 DELETE FROM shared_hold WHERE lineage_id < 0;
+
+-- The kind of a wait was a negative blocker_revision.
+ALTER TABLE blocked_hold ADD COLUMN wait_kind TEXT NOT NULL DEFAULT 'stuck-hold';
+
+UPDATE blocked_hold SET wait_kind = 'moving-queue', blocker_revision = 0 WHERE blocker_revision = -1;
+
+UPDATE blocked_hold SET wait_kind = 'ended-in-run', blocker_revision = 0 WHERE blocker_revision = -2;

@@ -127,7 +127,7 @@ def _scope_name(judged_by: str, *, uses_cache: bool = True) -> str:
     Return the name under which verdicts are cached, and runs are counted.
 
     Earlier releases cached verdicts that are wrong today, such as a healthy week-old hold.
-    Those must not outlive an upgrade, or reach a newer host through a shared history.
+    Those must not outlive an upgrade.
     """
     # A cache's count credits its holds with the checks that skipped them, so other runs stay out.
     return f"{judged_by} rules=4" if uses_cache else f"{judged_by} uncached"

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.model.prior_runs import BlockedHold, WaitKind
 from lockdoctor.errors import HistoryError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.copying import copy_history
@@ -165,6 +166,29 @@ def test_only_the_sharing_that_the_source_showed_is_kept(released: Released) -> 
     open_history(place, NOW).close()
 
     assert [row["evidence"] for row in read_tables(place)["shared_hold"]] == ["source"]
+
+
+def test_each_kind_of_wait_keeps_its_grace_period(released: Released) -> None:
+    place = released(
+        LAST_OF_FORMAT_11,
+        """
+        INSERT INTO blocked_hold VALUES
+            (1, x'61', 1, 7, 1, NULL, 2), (1, x'61', 2, 0, 1, 10.0, 2),
+            (1, x'61', 3, -1, 1, 20.0, 2), (1, x'61', 4, -2, 1, 30.0, 2)
+        """,
+    )
+
+    open_history(place, NOW).close()
+
+    assert [
+        BlockedHold(WaitKind(row["wait_kind"]), row["blocker_revision"], row["unblocked_at"])
+        for row in read_tables(place)["blocked_hold"]
+    ] == [
+        BlockedHold(WaitKind.STUCK_HOLD, 7),
+        BlockedHold(WaitKind.STUCK_HOLD, 0, 10.0),
+        BlockedHold(WaitKind.MOVING_QUEUE, 0, 20.0),
+        BlockedHold(WaitKind.ENDED_IN_RUN, 0, 30.0),
+    ]
 
 
 def test_runs_that_start_at_once_are_all_stored(released: Released) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.core.model.prior_runs import BlockedHold, WaitKind
-from lockdoctor.history.database.columns import encode_blocker
 from lockdoctor.history.save_run import SWEEP_AFTER_RUNS
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import HOLD, a_clock, a_run, load_prior_runs_at, stored
@@ -27,19 +26,12 @@ def test_first_start_is_kept_until_a_run_stores_the_wait_again(history_place):
     assert store(NOON + 180, WAITING) == WAITING
 
 
-@pytest.mark.parametrize(
-    ("state", "column"),
-    [
-        (WAITING, 7),
-        (BlockedHold(WaitKind.STUCK_HOLD), 0),
-        (BlockedHold(WaitKind.MOVING_QUEUE), -1),
-        (BlockedHold(WaitKind.ENDED_IN_RUN), -2),
-    ],
-)
-def test_each_kind_of_wait_is_stored_as_earlier_versions_read_it(history_place, state, column):
-    stored(history_place, a_run(blocked_holds={HOLD: state}), a_clock())
+@pytest.mark.parametrize("kind", WaitKind)
+def test_each_kind_of_wait_replaces_the_stored_one(history_place, kind):
+    state = BlockedHold(kind)
+    for blocked in (WAITING, state):
+        stored(history_place, a_run(blocked_holds={HOLD: blocked}), a_clock())
 
-    assert encode_blocker(state) == column
     assert load_prior_runs_at(history_place, NOON + 60).blocked_holds == {HOLD: state}
 
 

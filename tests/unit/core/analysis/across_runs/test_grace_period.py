@@ -190,7 +190,7 @@ def test_run_has_half_a_limit_to_see_that_an_early_wait_has_ended(seen_after_s, 
     runs = Runs(held_s=LIMIT_S)
     runs.run(behind=[LEAK])
     runs.run(seen_after_s)
-    assert runs.blocked[WORKER.hold].blocker_revision == LEAK  # which earlier versions read too
+    assert runs.blocked[WORKER.hold].blocker_revision == LEAK
 
     runs.run(LIMIT_S, behind=[LATER_LEAK])
 
