@@ -498,7 +498,7 @@ CREATE TABLE IF NOT EXISTS lineage_address (  -- where runs reached a lineage; I
 ) WITHOUT ROWID;
 
 CREATE TABLE IF NOT EXISTS shared_hold (  -- holds whose session a run found to be shared
-    lineage_id INTEGER NOT NULL,
+    lineage_id INTEGER NOT NULL,  -- negated unless --source showed it: see put_shared_hold
     key BLOB NOT NULL,
     create_revision INTEGER NOT NULL,
     evidence TEXT NOT NULL,  -- JSON

@@ -18,6 +18,7 @@ from lockdoctor.core.model.prior_runs import BlockedHold, WaitKind
 from lockdoctor.errors import HistoryError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.copying import copy_history
+from lockdoctor.history.database.paths import has_our_schema
 from lockdoctor.history.database.queries import STEPS
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
@@ -110,6 +111,7 @@ def test_migrated_file_has_the_schema_of_a_new_one(release: str, tmp_path: Path)
     def describe(path: Path) -> dict[str, list[object]]:
         open_history(path, NOW).close()
         with closing(sqlite3.connect(path)) as file:
+            assert has_our_schema(file)  # which compares the text of each statement
             names = [name for (name,) in file.execute("SELECT name FROM sqlite_master").fetchall()]
             return {name: file.execute(f"PRAGMA table_info({name})").fetchall() for name in names}
 
