@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
 from collections import defaultdict
 from functools import cached_property
 
@@ -157,7 +156,7 @@ class HoldAgeCalculator:
             was_elsewhere=not held_throughout and self._was_in_other_lock(key, lock),
             began_at=began.seen_at if began else None,
             # Watch events arrive with a delay, so the hold began between this time and `began_at`.
-            began_after=self._find_last_time_before(began.revision) if began else -math.inf,
+            began_after=self.data.find_last_time_before(began.revision) if began else -math.inf,
         )
 
     def _was_in_other_lock(self, key: LockKey, lock: Lock) -> bool:
@@ -182,13 +181,6 @@ class HoldAgeCalculator:
                 return last
         began = self.activity.for_lock(lock).began
         return began.get(key.hold) if began else None
-
-    def _find_last_time_before(self, revision: int) -> float:
-        """Return the last time at which the cluster is known not to have reached a revision."""
-        # Reads of the cluster's revision alone, oldest first.
-        snapshots = self.data.revision_snapshots
-        index = bisect_left(snapshots, revision, key=lambda snapshot: snapshot.revision)
-        return snapshots[index - 1].asked_at if index else -math.inf
 
     def can_have_waited(self, key: LockKey, lock: Lock) -> bool:
         """

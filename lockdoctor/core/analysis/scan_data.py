@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import chain, pairwise
@@ -312,6 +313,12 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
             (page.url_digest, page.content_digest), page.asked_at
         )
         return max(0.0, page.asked_at - since_at)
+
+    def find_last_time_before(self, revision: int) -> float:
+        """Return the last time at which the cluster is known not to have reached a revision."""
+        snapshots = self.revision_snapshots
+        index = bisect_left(snapshots, revision, key=lambda snapshot: snapshot.revision)
+        return snapshots[index - 1].asked_at if index else -math.inf
 
     def get_own_samples(self, lease_id: LeaseId) -> list[Sample]:
         """Return the samples of a lease that this run took, without those of earlier runs."""

@@ -151,6 +151,18 @@ def test_short_holds_end_no_finding_and_cause_no_early_save(tmp_path):
     assert (ended, len(server.saves)) == ([], 1)
 
 
+def test_short_hold_that_ends_while_the_server_is_suspended_is_not_stored_as_a_leak(tmp_path):
+    def setup(server: Server) -> None:
+        server.after(5, job, 4, 6)
+        server.after(8, lambda _: server.clock.advance(2 * MAX_HOLD_S))
+
+    server, ended = serve(tmp_path, setup, for_s=150)
+
+    (past,) = stored_holds(server)
+    assert (ended, past.was_reported) == ([], False)
+    assert past.at_least_s <= 4
+
+
 def test_finding_on_keyless_leases_ends_with_them(tmp_path):
     def setup(server: Server) -> None:
         for _ in range(3):

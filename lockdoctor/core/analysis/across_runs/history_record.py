@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
@@ -25,6 +26,9 @@ from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.report.findings import LockReport, expand_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.outlier_rules import is_past_warning_age, select_reporting_policy
+
+MAX_UNCONFIRMED_S = 10.0
+"""How long after the last read of etcd's revision the time of a watch event is still trusted."""
 
 
 def build_run_record(data: ScanData, report: Report, command: str, judged_by: str) -> RunRecord:
@@ -91,6 +95,8 @@ def list_ended_holds(data: ScanData, groups: Iterable[LockReport]) -> Iterator[P
     for group in groups:
         for ended in group.activity.ended if group.lock.kind in CONTENDED_KINDS else ():
             at_least_s, at_most_s = _bound_length(ended, first_reads[group.prefix], data.prior_runs)
+            delay_s = _find_possible_delay_s(ended, data)
+            at_least_s = max(0.0, at_least_s - delay_s)
             yield PastHold(
                 lock=group.lock.id,
                 hold=ended.key.hold,
@@ -99,11 +105,25 @@ def list_ended_holds(data: ScanData, groups: Iterable[LockReport]) -> Iterator[P
                 at_least_s=at_least_s,
                 at_most_s=at_most_s,
                 watch_revision=ended.revision,
-                was_reported=_was_reported(ended, at_least_s, group.lock, data),
+                was_reported=_was_reported(ended, at_least_s, delay_s, group.lock, data),
             )
 
 
-def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) -> bool:
+def _find_possible_delay_s(ended: WatchedEnd, data: ScanData) -> float:
+    """
+    Return how long before its event a hold may have ended; 0 unless the scan had stalled.
+
+    Events are timed on arrival. If this process was suspended for a minute, a hold of a second that
+    ended meanwhile would seem to have lasted that minute, and would be stored as a leak.
+    """
+    unconfirmed_s = ended.seen_at - data.find_last_time_before(ended.revision)
+    # It is infinite in a run without interim reports, which makes no such reads.
+    return unconfirmed_s if MAX_UNCONFIRMED_S < unconfirmed_s < math.inf else 0.0
+
+
+def _was_reported(
+    ended: WatchedEnd, held_s: float, delay_s: float, lock: Lock, data: ScanData
+) -> bool:
     """
     Return whether an ended hold lasted long enough for `check` to warn.
 
@@ -123,7 +143,7 @@ def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) 
     return is_past_warning_age(
         select_reporting_policy(data.policy, held_s, usual_max_s).thresholds_for(lock.name),
         kept_alive_s=held_s if is_kept_alive else 0.0,
-        blocking_s=max(ended.blocked_s, ended.seen_at - blocking_since),
+        blocking_s=max(ended.blocked_s, ended.seen_at - blocking_since) - delay_s,
         usual_max_s=usual_max_s,
     )
 
