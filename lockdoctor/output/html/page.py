@@ -277,7 +277,8 @@ def _finding_card(block: Block, title: LockTitleRenderer) -> Markup:
             _finding_paragraph(block),
             definition_list(fields) if fields else None,
             folded_step_list(block.steps, report.user_flags),
-            _evidence_list(lock.verdicts if lock else [verdict]),
+            # The other verdicts are about one lock of a cycle, and would read as about all of them.
+            _evidence_list(lock.verdicts if lock and not block.finding.is_cycle else [verdict]),
         ),
         class_=tone.value,
         id=finding_anchor(block.finding),

@@ -33,6 +33,7 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
+    and_more,
     at_most,
     brief_name,
     count,
@@ -393,12 +394,16 @@ def _group_headline(verdict: Verdict) -> Headline:
 
 
 def cycle_lines(verdict: Verdict) -> Iterator[str]:
-    """Yield a line per session of a deadlock, up to four: what it holds and what it waits for."""
-    ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
+    """Yield what each session of a deadlock holds and waits for: up to four, and then a count."""
+    if not isinstance(verdict.reason, WaitCycle):
+        return
+    ring = verdict.reason.ring
     for index, edge in enumerate(ring[:MAX_CYCLE_SESSIONS]):
         # Each session holds the lock that the previous session in the ring is waiting for.
         held, awaited = brief_name(ring[index - 1].waits_for), brief_name(edge.waits_for)
         yield f"{hex_id(edge.waiter)} holds {held} and waits for {awaited}"
+    if more := verdict.reason.sessions - len(ring[:MAX_CYCLE_SESSIONS]):
+        yield and_more(more, "more session")
 
 
 def _as_sentence(clause: str) -> str:

@@ -166,6 +166,24 @@ def test_filter_says_how_many_locks_it_did_not_search(omitted, browser, tmp_path
     assert (remark in browser.js("document.body.innerText")) == bool(omitted)
 
 
+BUTTONS_ARE_ON_TOP = """[...document.querySelectorAll('.copy')].map(button => {
+  button.scrollIntoView({block: 'center'});
+  const box = button.getBoundingClientRect();
+  return document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2) === button;
+})"""
+
+
+@pytest.mark.parametrize(("size", "last_line"), [(4, "waits for"), (6, "and 2 more sessions")])
+def test_cycle_accounts_for_each_wait_and_counts_waiters_once(size, last_line, browser, tmp_path):
+    cycle = scan_cycle([b"/names/shard-%d" % number for number in range(size)])
+    browser.open(write_page(tmp_path, cycle))
+
+    evidence = browser.js("document.querySelector('article details:last-child').textContent")
+
+    assert last_line in browser.js("document.querySelector('article ul').lastChild.textContent")
+    assert len(re.findall(r"\d waiter", evidence)) <= 1
+
+
 def test_cycle_over_its_limit_fits_a_phone(browser, tmp_path):
     cycle = scan_cycle([b"/names/shard-%d" % number for number in range(6)])
     browser.open(write_page(tmp_path, cycle), 390)
@@ -173,7 +191,8 @@ def test_cycle_over_its_limit_fits_a_phone(browser, tmp_path):
 
     widths = browser.js("[...document.querySelectorAll('article dd')].map(dd => dd.offsetWidth)")
 
-    assert min(widths) > 150
+    assert min(widths) > 250
+    assert set(browser.js(BUTTONS_ARE_ON_TOP)) == {True}
     assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
 
 
