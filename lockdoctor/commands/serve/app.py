@@ -11,7 +11,7 @@ from functools import partial
 from http import HTTPStatus
 from importlib import resources
 from typing import TypeAlias
-from urllib.parse import parse_qsl, unquote_to_bytes
+from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 from prometheus_client import CONTENT_TYPE_LATEST
@@ -109,12 +109,11 @@ def create_app(board: Board, monitors: Monitors) -> Starlette:
     handlers = _Handlers(board, monitors)
     routes = {
         "/": handlers.overview,
-        "/locks/{name:path}": handlers.lock,
+        "/locks/": handlers.lock,
         "/static/{file}": handlers.static,
         "/metrics": handlers.metrics,
         "/api/v1/report": handlers.report,
         "/api/v1/locks": handlers.lock_report,
-        "/api/v1/locks/{name:path}": handlers.lock_report,
         "/api/v1/events": handlers.events,
         "/api/v1/openapi.json": handlers.openapi,
         "/-/healthy": handlers.healthy,
@@ -278,17 +277,16 @@ class _Handlers:
 
 def _requested_lock_name(request: Request) -> bytes:
     """
-    Return the requested lock name as exact bytes; starlette's decoding is lossy.
+    Return the lock name in ?name= as exact bytes; starlette's decoding is lossy.
 
-    The query parameter `name` is preferred, because many proxies rewrite slashes in a path.
+    The name is not part of the path, because many proxies rewrite slashes there.
     """
     # latin-1 maps every byte to one character and back, so any name survives.
     query = request.scope["query_string"].decode("latin-1")
     params: dict[str, str] = dict(parse_qsl(query, keep_blank_values=True, encoding="latin-1"))
-    if "name" in params:
-        return params["name"].encode("latin-1")
-    path: bytes = request.scope["raw_path"]
-    return unquote_to_bytes(path.partition(b"/locks/")[2])
+    if "name" not in params:
+        raise HTTPException(404, "Add ?name=NAME, with the name of a lock.")
+    return params["name"].encode("latin-1")
 
 
 def _lock_not_found(name: bytes) -> HTTPException:

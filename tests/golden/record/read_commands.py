@@ -75,12 +75,12 @@ def watch(shell: Shell) -> None:
 
 def serve(shell: Shell) -> None:
     """Serve pages, metrics and documents, until SIGTERM."""
-    lock = "locks/%2Fmy-lock%2Fbackup"
+    name = "?name=%2Fmy-lock%2Fbackup"
     paths = {
         "metrics": "metrics",
         "page": "",
-        "lock": lock,
-        "document": f"api/v1/{lock}",
+        "lock": f"locks/{name}",
+        "document": f"api/v1/locks{name}",
         "events": "api/v1/events",
         "refused": "nope",
     }

@@ -18,8 +18,7 @@ from tests.support.serve.site import RunningSite
 ORDERS = quote("/my-lock/orders", safe="")
 EXAMPLES = {
     "/api/v1/report": ("", "?cluster=prod", "?cluster=other"),
-    "/api/v1/locks": (f"?name={ORDERS}", f"?name={ORDERS}&cluster=other"),
-    "/api/v1/locks/{name}": ("", "?cluster=other"),
+    "/api/v1/locks": ("", f"?name={ORDERS}", f"?name={ORDERS}&cluster=other"),
     "/api/v1/events": ("", "?cluster=other"),
 }
 """Maps every API path to query strings that produce different responses."""
@@ -43,7 +42,7 @@ def test_every_response_matches_openapi_schema(site: RunningSite, *, is_ready: b
     assert document["paths"].keys() == EXAMPLES.keys()
     for path, queries in EXAMPLES.items():
         for query in queries:
-            response = site.get(path.replace("{name}", ORDERS) + query)
+            response = site.get(path + query)
             schema = schema_of(document, path, response.status)
             Draft202012Validator.check_schema(schema)
             Draft202012Validator(schema).validate(json.loads(response.text))

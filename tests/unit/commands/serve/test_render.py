@@ -36,7 +36,7 @@ def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     assert f'href="{link}"' in page
 
     lock_page = site.get(f"/{link}").text
-    assert site.get(f"/locks/{quote(ORDERS, safe='')}").text == lock_page  # the old URL form
+    assert site.get(f"/locks/{quote(ORDERS, safe='')}").status == 404
     assert 'class="chart"' in lock_page
     assert "Previous holds" in lock_page
     assert lock_page.count("<time>") == 1
@@ -70,8 +70,8 @@ def test_only_html_requests_enable_per_second_sampling(site):
 def test_unknown_lock_is_not_found_in_ui_and_api(site: RunningSite) -> None:
     site.show(a_report())
 
-    assert site.get("/locks/x").status == 404
-    assert site.get("/api/v1/locks/x").text == '{"error":"No such lock: x"}'
+    assert site.get("/locks/?name=x").status == 404
+    assert site.get("/api/v1/locks?name=x").text == '{"error":"No such lock: x"}'
 
 
 @pytest.mark.foresees_failures

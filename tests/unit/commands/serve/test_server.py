@@ -116,8 +116,8 @@ def test_connections_use_tcp_nodelay() -> None:
         ("/metrics", "POST", 405),
         ("/locks", "GET", 404),
         ("/static/%2e%2e%2fpage.css", "GET", 404),
-        ("/locks/%zz%00%ff", "GET", 404),
-        ("/locks/" + 30_000 * "a", "GET", 404),
+        ("/locks/?name=%zz%00%ff", "GET", 404),
+        ("/locks/?name=" + 30_000 * "a", "GET", 404),
         ("/?cluster=%00", "GET", 404),
     ],
 )
