@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.live_events import EndedFinding, LiveState
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.prior_runs import ClockAnchor, HistoryQuery
@@ -28,7 +29,7 @@ from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.support.scan.scans import job, leak
+from tests.support.scan.scans import job, leak, lock
 
 MAX_HOLD_S = 60.0
 SERVE = ScanRequest(
@@ -107,8 +108,8 @@ def pasted_after(directory: Path, seconds: float, setup: Callable[[Server], obje
         )
         return report
 
-    (lock,) = run(scenario()).all_locks
-    return lock
+    (only,) = run(scenario()).all_locks
+    return only
 
 
 @pytest.mark.parametrize("failed_saves", [0, 2])
@@ -117,18 +118,18 @@ def test_command_beside_the_server_gives_a_leak_its_status_and_age(tmp_path, fai
         server.failures_left = failed_saves
         server.after(2, leak)
 
-    lock = pasted_after(tmp_path, 90, setup)
+    pasted = pasted_after(tmp_path, 90, setup)
 
-    assert lock.verdict.kind is VerdictKind.LEAKED_LOCK
-    assert lock.held_s == pytest.approx(88, abs=2)
+    assert pasted.verdict.kind is VerdictKind.LEAKED_LOCK
+    assert pasted.held_s == pytest.approx(88, abs=2)
 
 
 def test_command_beside_the_server_knows_the_age_of_a_young_suspect(tmp_path):
     no_limit = replace(SERVE, policy=Policy(is_alerting=True))
 
-    lock = pasted_after(tmp_path, 90, lambda server: server.after(2, leak), no_limit)
+    pasted = pasted_after(tmp_path, 90, lambda server: server.after(2, leak), no_limit)
 
-    assert lock.held_s == pytest.approx(88, abs=2)
+    assert pasted.held_s == pytest.approx(88, abs=2)
 
 
 def test_leak_that_is_freed_within_a_run_ends_once_with_its_length(tmp_path):
@@ -197,17 +198,19 @@ def test_stream_of_findings_is_saved_about_once_a_minute_and_each_hold_counts_on
 
 
 def test_hold_that_revoke_stored_first_gets_the_length_that_the_watch_timed(tmp_path):
-    def revoke(cluster: FakeCluster, server: Server) -> None:
-        (seen,) = server.saves[-1].holds
-        cluster.delete(seen.hold.key)
+    def revoke(cluster: FakeCluster, server: Server, hold: Hold) -> None:
+        cluster.delete(hold.key)
         with server.open_history() as history:
-            history.note_freed(
-                server.saves[-1].cluster_id, [ForceReleasedHold(seen.hold, seen.lock)]
-            )
+            freed = ForceReleasedHold(hold, LockId(b"/l/a", Recipe.GO_MUTEX))
+            for saved in server.saves[-1:]:
+                history.note_freed(saved.cluster_id, [freed])
+
+    def acquire(cluster: FakeCluster, server: Server) -> None:
+        key = lock(cluster, b"/l/a", cluster.session(60))
+        server.after(92, revoke, server, Hold(key, cluster.revision))
 
     def setup(server: Server) -> None:
-        server.after(2, leak)
-        server.after(92, revoke, server)
+        server.after(2, acquire, server)
 
     server, _ = serve(tmp_path, setup, for_s=100)
 
