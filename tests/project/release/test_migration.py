@@ -111,7 +111,7 @@ def test_migrated_file_has_the_schema_of_a_new_one(release: str, tmp_path: Path)
     def describe(path: Path) -> dict[str, list[object]]:
         open_history(path, NOW).close()
         with closing(sqlite3.connect(path)) as file:
-            assert has_our_schema(file)  # which compares the text of each statement
+            assert has_our_schema(file)  # or it would be refused without its application_id
             names = [name for (name,) in file.execute("SELECT name FROM sqlite_master").fetchall()]
             return {name: file.execute(f"PRAGMA table_info({name})").fetchall() for name in names}
 
