@@ -356,6 +356,9 @@ def test_unreachable_etcd_replaces_an_earlier_junit_file_with_an_error(junit: Pa
     [
         (["--", "true"], 3, "no-such-etcd"),
         (["--", "no-such-program"], 2, "no-such-program"),
+        (["--windw", "5s", "--", "true"], 2, "--windw"),
+        (["--window", "soon", "--", "true"], 2, "--window"),
+        (["--baseline"], 2, "--baseline"),
         (["--baseline", "no-such\x1bfile", "--", "true"], 2, "baseline"),
     ],
 )
@@ -366,6 +369,22 @@ def test_run_that_cannot_start_replaces_an_earlier_junit_file_with_an_error(
 
     assert main(["guard", "--start-etcd", "--junit", str(junit), *args]) == status
     assert cause in read_error(junit)
+
+
+def test_usage_error_finds_the_junit_file_after_an_unknown_option(junit: Path) -> None:
+    assert main(["guard", "--windw", "5s", f"--junit={junit}", "--", "true"]) == 2
+    assert "--windw" in read_error(junit)
+
+
+def test_usage_error_leaves_the_commands_junit_file_and_foreign_files(junit: Path) -> None:
+    foreign = junit.with_name("notes.xml")
+    foreign.write_text("<notes/>")
+    before = junit.read_text()
+
+    assert main(["guard", "--windw", "--", "suite", "--junit", str(junit)]) == 2
+    assert main(["guard", "--windw", "--junit", str(foreign), "--", "true"]) == 2
+
+    assert (junit.read_text(), foreign.read_text()) == (before, "<notes/>")
 
 
 def test_signal_replaces_an_earlier_junit_file_with_an_error(etcd: EtcdServer, junit: Path) -> None:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import TextIO, final
 
 from lockdoctor.commands.guard.render import write_junit_error
-from lockdoctor.errors import OutputError
+from lockdoctor.errors import LockdoctorError, OutputError
 from lockdoctor.files.safe_writes import JUNIT, check_output_path, is_stream, write_file
 from lockdoctor.runtime.exit_status import error_message
 from lockdoctor.runtime.signals import DeferredSignals
@@ -50,3 +52,17 @@ class JunitFile:
     def write_error(self, message: str) -> None:
         """Write why the run has no result."""
         self.write(partial(write_junit_error, message))
+
+
+def write_usage_error(argv: Sequence[str], error: Exception) -> None:
+    """Write an error to the --junit file of a command line that could not be parsed."""
+    words = list(takewhile("--".__ne__, argv))  # the rest is the command's
+    path = ""
+    for word, following in zip(words, [*words[1:], ""], strict=True):
+        if word.startswith("--junit="):
+            path = word.partition("=")[2]
+        elif word == "--junit" and not following.startswith("-"):
+            path = following
+    # The usage error is the one to report, even if the file is not a report or cannot be written.
+    with contextlib.suppress(LockdoctorError), JunitFile(Path(path) if path else None) as junit:
+        junit.write_error(error_message(error))
