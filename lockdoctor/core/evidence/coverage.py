@@ -84,6 +84,14 @@ class CoverageGapReason(enum.Enum):
     WAITS_HIDDEN = "this etcd user may not read the keys that would show it"
 
 
+class Privilege(enum.Enum):
+    """What it takes to read other users' processes. The value follows "Search"."""
+
+    ROOT = "as root"
+    PTRACE = "with CAP_SYS_PTRACE"
+    """The root of a container lacks this capability by default."""
+
+
 class CoverageGap(Struct, frozen=True, kw_only=True):
     """A part that was not scanned, and why. It never counts as healthy."""
 
@@ -94,8 +102,8 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     """The reason. If it is a string, it is an error message, which may quote a server."""
     is_failure: bool = False
     """Whether a failure caused the gap. If so, `check` cannot rule out findings in this part."""
-    needs_root: bool = False
-    """Whether this user may not inspect some local processes, which root could."""
+    needs: Privilege | None = None
+    """What this run lacks to inspect some local processes."""
     locks: tuple[bytes, ...] = ()
     """For HOLDER_WAITS, the locks whose holders could not be checked."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from lockdoctor.core.evidence.coverage import ProcessPart, SourcePart
+from lockdoctor.core.evidence.coverage import Privilege, ProcessPart, SourcePart
 from lockdoctor.core.evidence.process_data import MIN_KEYLESS_LEASES, LocalProcess
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
@@ -49,14 +49,14 @@ def has_only_old_replies(report: Report, leases: Collection[LeaseId]) -> bool:
     return bool(candidates) and all(found.int_leases.isdisjoint(leases) for found in candidates)
 
 
-def needs_root(report: Report) -> bool:
-    """Return whether the search could not read some processes on this host, but root could."""
-    return any(gap.needs_root for gap in report.coverage_gaps)
+def find_missing_privilege(report: Report) -> Privilege | None:
+    """Return what the search lacked to read all processes on this host, if anything."""
+    return next((gap.needs for gap in report.coverage_gaps if gap.needs), None)
 
 
 def _name_unsearched(report: Report) -> str:
     """Say where the search has not looked. Other hosts come after the rest of this one."""
-    return "in a process that was not read" if needs_root(report) else "on another host"
+    return "in a process that was not read" if find_missing_privilege(report) else "on another host"
 
 
 def lacks_keepalives(lock: LockReport | None) -> bool:

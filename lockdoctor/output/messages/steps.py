@@ -15,6 +15,7 @@ from itertools import dropwhile, groupby
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
+from lockdoctor.core.evidence.coverage import Privilege
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.formatting import format_time
@@ -29,7 +30,7 @@ from lockdoctor.core.model.verdict import (
 from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lock
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
-from lockdoctor.output.messages.candidates import has_only_old_replies, needs_root
+from lockdoctor.output.messages.candidates import find_missing_privilege, has_only_old_replies
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, find_code_list
 from lockdoctor.output.messages.finding_commands import suggest_commands
@@ -159,8 +160,8 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
         is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may not be Go
         where = "in its Go module" if is_go else "in its source"
         return find_code(build, report, where)
-    if needs_root(report):
-        return _search_as_root(build, report)
+    if privilege := find_missing_privilege(report):
+        return _search_again(privilege, build, report)
     if not has_only_old_replies(report, [lease_id]):
         if user_flags.has_local:  # even a sole candidate may only be a waiter
             return Step("Search other hosts", build({"--local": True}), "there, as root")
@@ -189,11 +190,11 @@ def _capture_keepalives(lock: LockReport, build: Callable[[Flags], str], report:
     return Step(label, command, "on its host or an etcd member")
 
 
-def _search_as_root(build: Callable[[Flags], str], report: Report) -> Step:
+def _search_again(privilege: Privilege, build: Callable[[Flags], str], report: Report) -> Step:
     """Return the step that repeats a search which could not read every process on this host."""
     user_flags = report.user_flags
     flags: Flags = {"--local": user_flags.has_local, "--pid": list(map(str, user_flags.pids))}
-    return Step("Search as root", build(flags), "on this host first")
+    return Step(f"Search {privilege.value}", build(flags), "on this host first")
 
 
 def find_code(build: Callable[[Flags], str], report: Report, where: str = "in its source") -> Step:
@@ -208,8 +209,8 @@ def find_process(finding: Finding | None, report: Report) -> Step | None:
     label = "Find the process"
     if finding and is_holder_known(finding, report):
         return None
-    if needs_root(report):
-        return _search_as_root(lambda flags: rescan_command(report, flags), report)
+    if privilege := find_missing_privilege(report):
+        return _search_again(privilege, lambda flags: rescan_command(report, flags), report)
     if report.local_processes is not None:
         return Step(label, f"{report.user_flags.program} help processes")
     return Step(label, rescan_command(report, {"--local": True}), ON_EACH_HOST)

@@ -17,7 +17,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart
+from lockdoctor.core.evidence.coverage import CoverageGap, Privilege, ProcessPart, SourcePart
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.formatting import count, duration
 from lockdoctor.core.locks.leases import LeaseId
@@ -413,4 +413,6 @@ def _coverage_gap(part: ProcessPart | SourcePart, why: str) -> CoverageGap:
 
 
 def _permission_gap(part: ProcessPart | SourcePart, why: str) -> CoverageGap:
-    return replace(_coverage_gap(part, why), needs_root=os.geteuid() != 0)
+    if os.geteuid():
+        return replace(_coverage_gap(part, why), needs=Privilege.ROOT)
+    return replace(_coverage_gap(part, why), needs=None if procfs.may_trace() else Privilege.PTRACE)

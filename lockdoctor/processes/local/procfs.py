@@ -23,6 +23,10 @@ from lockdoctor.runtime.system import PROC
 
 _ESTABLISHED, _LISTEN = "01", "0A"
 
+CAP_SYS_PTRACE = 19
+"""The capability's bit. Source: linux/capability.h."""
+
+_CAPABILITIES = re.compile(r"^CapEff:\s*([0-9a-f]+)$", re.MULTILINE)
 _CODE_MAPPING = re.compile(r"^0*(\S+) r-xp \S+ \S+ \d+ +/(.+)$", re.MULTILINE)
 _CONTAINER = re.compile(r"[/:-]([0-9a-f]{12})[0-9a-f]{52}(?![0-9a-f])")
 _POD = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})\b")
@@ -149,6 +153,12 @@ def identify(pid: int) -> LocalProcess:
         logs=find_logs(directory, container, unit, is_user_unit="/user@" in cgroup),
         process_id=read_process_id(pid),
     )
+
+
+def may_trace() -> bool:
+    """Return whether this process has CAP_SYS_PTRACE."""
+    match = _CAPABILITIES.search(_read_text(PROC / "self" / "status"))
+    return match is not None and bool(int(match[1], 16) >> CAP_SYS_PTRACE & 1)
 
 
 def is_lockdoctor(pid: int) -> bool:
