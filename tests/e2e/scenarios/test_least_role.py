@@ -183,7 +183,7 @@ def test_second_check_as_reader_loads_the_first_run(
     first = lockdoctor(READER, *args)
     second = lockdoctor(READER, *args)
 
-    assert (first.status, second.status) == (0, 0), first.stderr + second.stderr
+    assert (first.status, second.status) == (3, 0), first.stderr + second.stderr
     assert second.document["run"]["past_runs"] == 1
     assert second.document["locks"][0]["name"] == NAME
     _assert_denied_note(second.document["notes"], front, auth_etcd)

@@ -238,9 +238,10 @@ def run_script(directory, capfd, case, *, has_neighbor):
         record_losses(patch, lost)
         is_sequence = case.scene in REPEATED
         checks = CHECKS if treats else 1
-        for _ in range(REPEATS if is_sequence else checks):
+        for number in range(REPEATS if is_sequence else checks):
             screen = incident.run(line if treats else f"{line} --yes --max 100")
-            assert incident.status != (3 if treats else 2), screen
+            if number or "the history is empty" not in screen:  # that makes a first check UNKNOWN
+                assert incident.status != (3 if treats else 2), screen
             interval_s = REPEAT_INTERVAL_S if is_sequence else CHECK_INTERVAL_S
             cluster.clock.advance(interval_s)
     theirs = {key for key in lost if isinstance(key, bytes) and key.startswith(root.encode())}

@@ -21,6 +21,7 @@ def test_team_hears_nothing_of_another_teams_session_leak(tmp_path):
         jobs[reader] = CronJob(tmp_path, cluster, reader, prefix.encode())
         jobs[reader].scans_sessions = not flags.no_sessions
     cluster.join(b"/payments/batch")
+    CronJob(tmp_path, cluster, "init", b"/my-lock/").check()  # the guide's `init` stores a run
 
     mails = dict.fromkeys(jobs, "")
     for _ in range(4):
