@@ -113,10 +113,12 @@ class PriorFinding(Struct, frozen=True, kw_only=True):
     hold: Hold | None = None
     """For a finding on a lock, the hold that it was about; None if that was not stored."""
     leases: tuple[LeaseId, ...] = ()
-    """The leases of a finding that is not about one lock, or of a leak while it was in a cycle."""
+    """The leases of a finding that is not about one lock."""
     since_at: float
     runs: int
     """The number of consecutive runs that reported the finding, including the last run."""
+    last_cycle_run: int = 0
+    """The last of those runs, counted from 1, that found the lock in a cycle; 0 if none did."""
     ended_at: float | None = None
     """For a finding in `PriorRuns.pending`, when a run found that its hold had ended."""
 

@@ -48,11 +48,12 @@ class FindingSeen(NamedTuple):
     hold: Hold | None = None
     """For a finding on a lock, the hold that it is about."""
     leases: tuple[LeaseId, ...] = ()
-    """The leases of a finding that is not about one lock, or of a leak while it is in a cycle."""
+    """The leases of a finding that is not about one lock."""
     is_accepted: bool = False
     """Whether the finding is accepted in lockdoctor.toml."""
     at: float | None = None
     """For a lost lock, when the run saw the hold expire."""
+    is_in_cycle: bool = False
 
 
 class ListedLeases(Struct, frozen=True, kw_only=True):

@@ -122,6 +122,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """Set if the lock has the verdict DEADLOCK. `waits_for` then names no lock of the cycle."""
     is_in_grace_period: bool = False
     """Whether the holder was stuck behind another lock until less than one limit ago."""
+    last_cycle_run: int = 0
+    """For a leak that earlier runs reported, its `PriorFinding.last_cycle_run`."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
     is_released: bool = False

@@ -562,3 +562,9 @@ ALTER TABLE blocked_hold ADD COLUMN wait_kind TEXT NOT NULL DEFAULT 'stuck-hold'
 UPDATE blocked_hold SET wait_kind = 'moving-queue', blocker_revision = 0 WHERE blocker_revision = -1;
 
 UPDATE blocked_hold SET wait_kind = 'ended-in-run', blocker_revision = 0 WHERE blocker_revision = -2;
+
+-- The last of a finding's runs, counted from 1, that found its lock in a cycle of waits. Version 1.4.0
+-- started a new row for a leak instead, which had leases.
+ALTER TABLE finding ADD COLUMN last_cycle_run INTEGER NOT NULL DEFAULT 0;
+
+UPDATE finding SET last_cycle_run = runs WHERE recipe IS NOT NULL AND leases IS NOT NULL;

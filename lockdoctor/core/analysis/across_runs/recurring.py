@@ -48,11 +48,8 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     ):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
-    # `check --treat` skips a lock in a cycle. Those checks must not count toward treat_min_runs
-    # either, or a worker that has just got out of a deadlock would be freed sooner.
-    in_cycle = report.cycle and verdict.kind is VerdictKind.LEAKED_LOCK
     return FindingSeen(
-        verdict.kind, verdict.lock, next(holds, None), verdict.leases if in_cycle else ()
+        verdict.kind, verdict.lock, next(holds, None), is_in_cycle=bool(report.cycle)
     )
 
 
@@ -144,7 +141,10 @@ class RecurringFindings(Struct, frozen=True, dict=True):
         if not (self.prior_runs.findings and report.has_finding):
             return report
         verdicts = tuple(self.add_duration(verdict, report) for verdict in report.verdicts)
-        return replace(report, verdicts=verdicts)
+        prior = self._find_prior(identify_finding(report.leak, report)) if report.leak else None
+        return replace(
+            report, verdicts=verdicts, last_cycle_run=prior.last_cycle_run if prior else 0
+        )
 
     def add_duration(self, verdict: Verdict, report: LockReport | None = None) -> Verdict:
         """Add evidence of how long a finding has persisted, if the previous run reported it too."""
@@ -173,7 +173,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
         """Return the previous run's finding on the same hold, or on any of the same leases."""
         candidates = self._prior_by_identity.get((finding.kind, finding.lock, finding.hold), ())
         if finding.lock is not None:
-            return next((prior for prior in candidates if prior.leases == finding.leases), None)
+            return next(iter(candidates), None)
         leases = set(finding.leases)
         return next((prior for prior in candidates if not leases.isdisjoint(prior.leases)), None)
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from lockdoctor.commands.check.notify import messages
-from tests.support.commands.incident import revoke_steps
+from tests.support.commands.incident import keys_of, revoke_steps
 from tests.support.http_sink import http_sink
 
 JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
@@ -360,3 +360,40 @@ def test_cycle_is_accepted_by_its_first_lock_or_its_label(incident, configure, l
     start_cycle(incident, JOB, LEAK)
 
     assert ("CRITICAL" in run_cron(incident, runs=2)) is not is_accepted
+
+
+def stop_waiting(incident, sessions):
+    for name, other in itertools.permutations(sessions, 2):
+        incident.unlock(name, sessions[other])
+
+
+def test_leak_is_one_finding_in_the_history_while_cycles_come_and_go(incident, configure):
+    configure(LIMITS)
+    sessions = hold(incident, JOB, LEAK)
+    run_cron(incident, runs=2)
+    for _ in range(3):
+        wait_for_each_other(incident, sessions, JOB, LEAK)
+        run_cron(incident, runs=2)
+        stop_waiting(incident, sessions)
+        run_cron(incident)
+
+    findings = incident.json(f"history show {LEAK}")["findings"]
+
+    assert [it["runs"] for it in findings if it["verdict"] == "leaked-lock"] == [10]
+
+
+def test_checks_in_a_cycle_do_not_count_toward_treat_min_runs(incident, configure):
+    treat = 'treat = "release"\ntreat_min_held = "2m"\ntreat_min_runs = 3\n'
+    configure(f'{SCOPE}kind = "lock"\nmax_hold = "2m"\n{treat}')
+    sessions = start_cycle(incident, LEAK, OTHER_LEAK)
+
+    def is_held_after_check():
+        incident.cluster.clock.advance(CRON_S)
+        incident.run("check --treat")
+        return f"{LEAK}/{sessions[LEAK]:x}" in keys_of(incident)
+
+    assert all(is_held_after_check() for _ in range(5))
+    incident.cluster.revoke(sessions[OTHER_LEAK])
+    incident.unlock(OTHER_LEAK, sessions[LEAK])
+
+    assert [is_held_after_check() for _ in range(3)] == [True, True, False]
