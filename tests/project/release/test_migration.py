@@ -170,6 +170,19 @@ def test_only_the_sharing_that_the_source_showed_is_kept(released: Released) -> 
     assert [row["evidence"] for row in read_tables(place)["shared_hold"]] == ["source"]
 
 
+@pytest.mark.parametrize(("leases", "last_cycle_run"), [("NULL", 0), ("x'0000000000000007'", 4)])
+def test_leak_that_was_stored_with_leases_was_in_a_cycle(
+    released: Released, leases: str, last_cycle_run: int
+) -> None:
+    script = f"UPDATE finding SET runs = 4, leases = {leases} WHERE recipe IS NOT NULL"  # noqa: S608
+    place = released(LAST_OF_FORMAT_11, script)
+
+    open_history(place, NOW).close()
+
+    on_locks = (row for row in read_tables(place)["finding"] if row["recipe"])
+    assert {row["last_cycle_run"] for row in on_locks} == {last_cycle_run}
+
+
 def test_each_kind_of_wait_keeps_its_grace_period(released: Released) -> None:
     place = released(
         LAST_OF_FORMAT_11,
