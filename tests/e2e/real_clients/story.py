@@ -95,6 +95,7 @@ class Story:
         time.sleep(max(0, late_at - time.monotonic()))
         alone = self._describe_alone(pids, holder_pid)
 
+        self.user.compact()  # as in production, so that no replay proves a lease to be its own
         with self.holder.traffic(OTHERS, pause_s=PAUSE_S) as served:
             self.user.follow_steps(home, screen, self.lock)
             assert self.contender.request(VICTIM) == "done", "the contender is still blocked"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass, field
@@ -68,6 +69,13 @@ class User:
             result = Result(args, 0, terminal.ended(), screen, "")
         self.transcript.append(result)
         return result
+
+    def compact(self) -> None:
+        """Compact etcd's whole history."""
+        etcdctl = ["etcdctl", "--endpoints", self.endpoint]
+        status = subprocess.check_output([*etcdctl, "get", "any", "-w", "json"])
+        revision = json.loads(status)["header"]["revision"]
+        subprocess.run([*etcdctl, "compact", str(revision)], check=True, capture_output=True)
 
     def follow_steps(self, home: Path, scan: Result, lock: str) -> None:
         """Paste the printed `revoke`, or the `show` that leads to it, and confirm the lock."""

@@ -53,7 +53,9 @@ class Clients:
         self.cluster.at(self.cluster.now + every_s, partial(self.repeat, every_s, action))
 
     def try_lock(self, name: str, lease: int, timeout_s: float) -> None:
-        """Queue for a mutex, and give up."""
+        """Queue for a mutex, and give up. Once the session has ended, its Lock fails at once."""
+        if lease not in self.cluster.lease_ids:
+            return
         self.lock(name, lease)
         key = f"{name}/{lease:016x}".encode()
         self.cluster.at(self.cluster.now + timeout_s, partial(self.cluster.delete, key))

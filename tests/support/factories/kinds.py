@@ -27,5 +27,6 @@ EVIDENCE_KINDS = _kinds(Evidence, *_SUBJECTS) - {Evidence}
 REASON_KINDS = _kinds(reasons.RefusalReason, reasons, refusals) - {
     reasons.RefusalReason,
     reasons.Drift,
+    reasons.NeedsHow,
     reasons.Unconfirmed,
 }

@@ -117,6 +117,8 @@ REASONS = {
     "loses-place",
     "not-found",
     "not-judged",
+    "needs-how",
+    "named-like-leader",
     "not-over-limit",
     "may-be-waiting",
     "grace-period",
