@@ -4,9 +4,8 @@
 -- that changes what reader.py reads. Other roles need a new GRANT for a new table, but not for a
 -- new column. SQLite before 3.35 cannot drop a column.
 --
--- SQLite stores the text of each CREATE statement, and a file without an application_id is
--- recognized by that text. So even the comments inside a statement must stay as they are. The
--- header of queries.sql explains the table names.
+-- A file without an application_id is recognized by the text of its CREATE statements, apart from
+-- their comments. The header of queries.sql explains the table names.
 --
 -- Timestamps are POSIX seconds on the clock in the adjacent *_clock_id column (see clocks.py).
 -- Cluster and member IDs are stored as hex, because SQLite has no unsigned 64-bit integers.
@@ -498,7 +497,7 @@ CREATE TABLE IF NOT EXISTS lineage_address (  -- where runs reached a lineage; I
 ) WITHOUT ROWID;
 
 CREATE TABLE IF NOT EXISTS shared_hold (  -- holds whose session a run found to be shared
-    lineage_id INTEGER NOT NULL,  -- negated unless --source showed it: see put_shared_hold
+    lineage_id INTEGER NOT NULL,
     key BLOB NOT NULL,
     create_revision INTEGER NOT NULL,
     evidence TEXT NOT NULL,  -- JSON
