@@ -54,7 +54,7 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
-from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.findings import CyclePart, Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.reasons import (
@@ -183,8 +183,8 @@ def build_headline(finding: Finding, report: Report) -> Headline:
     """Say what is wrong and why, naming the lock if the finding has one."""
     verdict, lock = finding
     if isinstance(cycle := verdict.reason, WaitCycle):
-        if part := finding.cycle:
-            return Headline(_name_cycle(part.locks), "may be deadlocked", explain_reason(cycle))
+        if lock and lock.cycle:
+            return _cycle_headline(lock, lock.cycle, explain_reason(cycle), report)
         return Headline(brief_name(cycle.ring[0].waits_for), "is deadlocked", explain_reason(cycle))
     if lock is None:
         return _group_headline(verdict)
@@ -192,6 +192,17 @@ def build_headline(finding: Finding, report: Report) -> Headline:
         return Headline(brief_title(lock), "is not kept alive", explain_countdown(countdown, lock))
     predicate = verdict.kind.headline.format(status=status.headline_status(verdict))
     return Headline(brief_title(lock), predicate, explain_verdict(verdict, lock, report))
+
+
+def _cycle_headline(lock: LockReport, part: CyclePart, reason: str, report: Report) -> Headline:
+    """Name a cycle's locks, but only count its jobs that are within their limits."""
+    others = (it for it in report.cycles.get(part.first_lock, ()) if it.lock.id != lock.lock.id)
+    jobs = {it.lock.name for it in others if it.cycle and it.cycle.is_within_own_limit}
+    names = [name for name in part.locks if name not in jobs]
+    if jobs:
+        subject = "they are" if names[1:] else "it is"
+        reason = f"{subject} in a cycle of waits with {count(len(jobs), 'declared job')}"
+    return Headline(_name_cycle(names), "may be deadlocked", reason)
 
 
 def _name_cycle(locks: Collection[bytes]) -> str:

@@ -397,3 +397,27 @@ def test_checks_in_a_cycle_do_not_count_toward_treat_min_runs(incident, configur
     incident.unlock(OTHER_LEAK, sessions[LEAK])
 
     assert [is_held_after_check() for _ in range(3)] == [True, True, False]
+
+
+@pytest.mark.parametrize(("limit", "is_named"), [("90m", False), ("2m", True)])
+def test_headline_of_a_cycle_omits_a_job_within_its_limit(incident, configure, limit, is_named):
+    configure(LIMITS.replace("90m", limit))
+    start_cycle(incident, JOB, LEAK)
+
+    mail = run_cron(incident, runs=2)
+
+    headline = mail.splitlines()[0]
+    assert f"{LEAK} may be deadlocked" in headline
+    assert (JOB in headline, JOB in mail) == (is_named, True)
+
+
+def test_web_card_of_a_cycle_is_headed_by_the_lock_with_a_step(incident, configure):
+    configure(LIMITS)
+    start_cycle(incident, JOB, LEAK)
+
+    incident.run("scan --html page.html")
+
+    headings = re.findall(r"<h3.*?</h3>", Path("page.html").read_text(), re.DOTALL)
+
+    assert LEAK in headings[0]
+    assert JOB not in headings[0]
