@@ -96,6 +96,12 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
             "is in a cycle of waits. If that is a deadlock, skip this and restart one of its"
             " holders instead, or this one will go on without the lock"
         )
+    elif hold.is_wait_mutual and hold.queued_for and hold.queued_for.is_attempt:
+        # Each retry writes a new key, and a write is refused if the lease's keys have changed.
+        yield (
+            "may be retrying that lock, and then its session cannot be ended. For such a deadlock,"
+            " skip this and restart one of its holders"
+        )
     if Doubt.FOREIGN_LIMIT in hold.doubts:
         yield "may be healthy: the config file may be for another cluster"
     if Doubt.LEAKS_AGAIN in hold.doubts:
