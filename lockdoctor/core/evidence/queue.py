@@ -292,8 +292,6 @@ class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
     """The total number of deadlocked sessions, which can exceed those in `ring`."""
     stood_s: float
     """How long the cycle was seen unchanged."""
-    has_retries: bool = False
-    """Always false, and kept because it is a field in JSON."""
 
     def sentence(self) -> str:
         text = "The session waits behind its own key"

@@ -58,29 +58,15 @@ class CyclePart(Struct, frozen=True, kw_only=True):
 
     locks: Mapping[bytes, bytes]
     """The names of all locks in the cycle, sorted, each with the prefix that was scanned for it."""
-    has_retries: bool = False
-    """Whether any of the sessions waits by retrying, with a new key for each attempt."""
     is_within_own_limit: bool = False
     """Whether the hold has a limit from a [[lock]] table, and is not proven to exceed it."""
     has_only_cycle_keys: bool = False
     """Whether the lease is known to have no key but this hold and its waits in the cycle."""
-    only_awaited: bytes | None = None
-    """The lock of the cycle that the holder's session waits for; None if it waits for several."""
-    wait_revision: int = 0
-    """The revision at which that wait began. With retries, that at which the hold began."""
-    is_leak_selectable: bool = False
-    """Whether `revoke` may select the lock by its own verdict, and not only by the cycle's."""
 
     @property
     def first_lock(self) -> bytes:
         """The name that identifies the cycle in a report."""
         return next(iter(self.locks))
-
-    def is_only_wait(self, key: bytes, create_revision: int | None = None) -> bool:
-        """Return whether a key on the holder's lease is its one wait, and not an earlier use."""
-        if self.only_awaited is None or not key.startswith(self.only_awaited + b"/"):
-            return False
-        return create_revision is None or create_revision >= self.wait_revision
 
 
 class LockReport(Struct, frozen=True, kw_only=True):

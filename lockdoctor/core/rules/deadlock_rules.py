@@ -216,27 +216,18 @@ class _WaitAnalyzer:
     def _describe_parts(self, lock_ids: Collection[LockId]) -> dict[LockId, CyclePart]:
         """Return each lock's part in a cycle of several sessions."""
         reports = [self.reports[lock] for lock in sorted(lock_ids, key=lambda lock: lock.name)]
-        # For each session, the locks that it waits for, with the revision of its waiting key.
-        waits: dict[LeaseId, dict[bytes, int]] = defaultdict(dict)
         waiting_keys: dict[LeaseId, set[bytes]] = defaultdict(set)
-        for lock in (report.lock for report in reports):
-            for key in lock.waiters:
-                waiting_keys[key.lease_id].add(key.key)
-                if self.waits.has_lasted(lock, key):
-                    waits[key.lease_id][lock.name] = key.create_revision
+        for key in (key for report in reports for key in report.lock.waiters):
+            waiting_keys[key.lease_id].add(key.key)
         prefixes = {report.lock.name: report.prefix for report in reports}
         parts = {}
         for report in reports:
             holder = report.lock.keys[0]
-            own_waits = waits[holder.lease_id]
-            awaited, revision = next(iter(own_waits.items()))
             attached = set(report.holder_trace.attached_keys if report.holder_trace else ())
             parts[report.lock.id] = CyclePart(
                 has_only_cycle_keys=attached - waiting_keys[holder.lease_id] == {holder.key},
                 locks=prefixes,
                 is_within_own_limit=self._is_within_own_limit(report.lock.id),
-                only_awaited=awaited if len(own_waits) == 1 else None,
-                wait_revision=revision,
             )
         return parts
 
