@@ -6,7 +6,9 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.obedient import deadlock_story
 from tests.simulation.obedient.cycle_story import VARIANTS, CycleStory
+from tests.simulation.obedient.properties import Violation
 from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
@@ -86,4 +88,33 @@ def test_printed_steps_free_each_leak_of_replicas_that_wait_for_each_other(seed:
     story.play()
 
     assert story.shift.violations == [], REPLAY.format("cycle", seed)
-    assert story.shift.exercised["steps for a leak in a cycle"] == VARIANTS[seed].leak_count
+    assert story.shift.exercised["leaks freed by a printed step"] == VARIANTS[seed].leak_count
+
+
+@pytest.mark.parametrize(
+    "seed",
+    range(len(deadlock_story.VARIANTS)),
+    ids=lambda it: repr(deadlock_story.VARIANTS[it])[7:],
+)
+def test_printed_steps_end_a_real_deadlock_and_let_only_one_job_run(seed: int) -> None:
+    story, jobs = deadlock_story.DeadlockStory(seed), deadlock_story.VARIANTS[seed].jobs
+
+    story.play()
+
+    assert story.shift.violations == [], REPLAY.format("deadlock", seed)
+    assert story.shift.exercised["alarms for a deadlock"] == (jobs != "retrying")
+    # Only where a session has another key, or its keys keep changing, no command can end it.
+    assert story.shift.exercised["restarts"] == (jobs in {"registered", "retrying"})
+
+
+def test_user_who_takes_a_deadlock_for_a_leak_lets_a_job_run_unlocked(monkeypatch) -> None:
+    """Otherwise the story would pass whatever a step deletes."""
+    monkeypatch.setattr(deadlock_story.Job, "is_deadlocked", False)
+    monkeypatch.setattr(deadlock_story, "WORK_S", 60.0)
+    story = deadlock_story.DeadlockStory(
+        deadlock_story.VARIANTS.index(("registered", "scan", False))
+    )
+
+    story.play()
+
+    assert Violation.UNLOCKED in {violation for violation, _ in story.shift.violations}

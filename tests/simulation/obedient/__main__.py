@@ -8,11 +8,18 @@ from collections import Counter
 from itertools import product
 
 from tests.simulation.obedient.cycle_story import CycleStory
+from tests.simulation.obedient.deadlock_story import DeadlockStory
 from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
 
-STORIES = {"crashes": Story, "setup": SetupStory, "session": SessionStory, "cycle": CycleStory}
+STORIES = {
+    "crashes": Story,
+    "setup": SetupStory,
+    "session": SessionStory,
+    "cycle": CycleStory,
+    "deadlock": DeadlockStory,
+}
 
 
 def main() -> int:

@@ -38,8 +38,9 @@ class LiveCluster(PlayedCluster):
     """A cluster whose ground truth advances with the clock, instead of being recorded first."""
 
     def __init__(self, clock: FakeClock, truth: Truth, services: Sequence[Service]) -> None:
-        """Follow a ground truth in which nothing has happened yet."""
+        """Follow a ground truth, starting with the calls that it has already recorded."""
         super().__init__(clock, truth)
+        self._agenda.clear()  # `_settle` replays them, and a second grant would drop a lease's keys
         self.truth, self.services = truth, services
         self.latency_s = 0.0  # so that no timestamp depends on event loop iterations
         self.address = ""

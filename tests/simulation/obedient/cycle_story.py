@@ -12,7 +12,7 @@ from tests.simulation.clients.layouts import Layout, acquire, release
 from tests.simulation.obedient.cluster import LiveCluster
 from tests.simulation.obedient.crontab import CONFIG, CronLine
 from tests.simulation.obedient.properties import CRON_S, Referee, Violation
-from tests.simulation.obedient.services import PREFIX, Service, open_session
+from tests.simulation.obedient.services import PREFIX, Service, compact_every, open_session
 from tests.simulation.obedient.shift import Shift, Site
 from tests.simulation.obedient.terminal import Output, find_named
 from tests.simulation.truth import START, KeyLife, LeaseLife, Purpose, Truth
@@ -37,6 +37,7 @@ class Requests(NamedTuple):
 REQUESTS = {
     "block": Requests(None, 7.3),
     "time out": Requests(9.0, 1.3),
+    "rare": Requests(5.0, 85.0),
 }
 
 
@@ -50,13 +51,16 @@ class Variant(NamedTuple):
     """Whether each lock has its own `max_hold`. Otherwise there is only an early warning."""
     source: str
     """Where the user finds the steps."""
+    is_compacted: bool
 
 
 VARIANTS = [
-    Variant(*values)
-    for values in itertools.product(
-        (1, 2, 3), REQUESTS, (True, False), (True, False), ("mail", "scan")
+    # Compaction follows the parity of the other choices, so that it meets every value of each.
+    Variant(leak_count, requests, has_election, has_limits, source, is_compacted)
+    for leak_count, requests, has_election, has_limits, source in itertools.product(
+        (1, 2, 3), REQUESTS, (True, False), (True, False), ("mail", "scan", "show")
     )
+    for is_compacted in [bool((leak_count + has_election + has_limits) % 2)]
 ]
 
 
@@ -69,7 +73,10 @@ class CycleStory:
         self._truth = truth = Truth(START)
         self._sessions = [open_session(truth) for _ in range(3)]
         words = (*JOBS[: 3 - variant.leak_count], *LEAKS[: variant.leak_count])
-        services = [Service(truth, f"{PREFIX}locks/{word}", REQUEST_S) for word in words]
+        services = [
+            Service(truth, f"{PREFIX}locks/{word}", REQUEST_S, shares_session=True)
+            for word in words
+        ]
         self._leaks = [service for service in services if service.word in LEAKS]
         self._jobs = [service for service in services if service.word in JOBS]
         cluster = LiveCluster(self.shift.clock, truth, services)
@@ -82,9 +89,13 @@ class CycleStory:
             check = ["check", PREFIX, "--config", self._write_config(), "--changes"]
             self._site.crontab.append(CronLine(check))
             self._start_replicas()
+            if self._variant.is_compacted:
+                compact_every(self._truth, CRON_S)
             outputs = self._collect_mails()
             if self._variant.source == "scan":
                 outputs = [self.shift.enter(self._site, ["scan", PREFIX])]
+            elif self._variant.source == "show":
+                outputs = (self.shift.enter(self._site, ["show", it.lock]) for it in self._leaks)
             for output in outputs:
                 self._follow_steps(output)
             stuck = (leak.lock for leak in self._leaks if leak.is_stuck)
@@ -144,31 +155,26 @@ class CycleStory:
             self.shift.wait(CRON_S)
             mails += filter(None, [self._site.mail])
         text = "".join(mail.text for mail in mails)
+        if REQUESTS[self._variant.requests].patience_s and "deadlock" in text:
+            self.shift.report([(Violation.FALSE_DEADLOCK, PREFIX)])
         for leak in self._leaks:
             if not re.search(rf"{leak.lock} (is )?(likely )?(blocking|leaked|suspect)", text):
                 self.shift.report([(Violation.SILENCE, leak.lock)])
         return mails
 
     def _follow_steps(self, output: Output) -> None:
-        """Paste each `revoke`, and each `show` of a stuck lock, which may lead to one."""
-        revokes = [shlex.join(step) for step in output.steps if step[0] == "revoke"]
-        if len(set(revokes)) < len(revokes):
-            self.shift.report([(Violation.REPEATED_STEP, revokes[0])])
-        for step in output.steps:
+        """Paste each `revoke`, and each one that it prints in turn, such as for the session."""
+        revokes = [step for step in output.steps if step[0] == "revoke"]
+        if len(set(map(tuple, revokes))) < len(revokes):
+            self.shift.report([(Violation.REPEATED_STEP, shlex.join(revokes[0]))])
+        for step in revokes:
             named = find_named(step[1], self._site.cluster.services)
-            is_stuck = any(service.is_stuck for service in named)
-            if step[0] == "show" and is_stuck and not revokes and output.words[0] != "show":
-                self._follow_steps(self._show(step))
-            elif step[0] == "revoke":
-                if not named or (self._variant.has_limits and named[0] in self._jobs):
-                    self.shift.report([(Violation.JOB_OFFERED, shlex.join(step))])
-                self.shift.enter(self._site, step)
-                self.shift.exercised["steps for a leak in a cycle"] += is_stuck
-
-    def _show(self, step: list[str]) -> Output:
-        """Run `show`, and run it again later if it says that the lock has a grace period."""
-        output = self.shift.enter(self._site, step)
-        if "its grace period then ends" in output.text:
-            self.shift.wait(2 * CRON_S)
-            output = self.shift.enter(self._site, step)
-        return output
+            is_job = bool(named) and self._variant.has_limits and named[0] in self._jobs
+            if is_job or not (named or step[1] == "--prefix"):
+                self.shift.report([(Violation.JOB_OFFERED, shlex.join(step))])
+            stuck = [leak for leak in self._leaks if leak.is_stuck]
+            for further in self.shift.enter(self._site, step).steps:
+                if further[0] == "revoke" and "--force" not in further:
+                    self.shift.enter(self._site, further)
+            freed = sum(not leak.is_stuck for leak in stuck)
+            self.shift.exercised["leaks freed by a printed step"] += freed

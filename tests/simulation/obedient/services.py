@@ -25,6 +25,16 @@ def open_session(truth: Truth) -> LeaseLife:
     return truth.session(TTL_S, TTL_S / 3)
 
 
+def compact_every(truth: Truth, interval_s: float) -> None:
+    """Compact the whole history at intervals, as a Kubernetes API server does."""
+
+    def compact() -> None:
+        truth.compact()
+        truth.after(interval_s, compact)
+
+    truth.after(interval_s / 2, compact)
+
+
 def is_kept_alive(truth: Truth, life: KeyLife) -> bool:
     """Return whether the process that wrote a key still runs."""
     return bool(truth.leases[life.lease_at(truth.now)].renewer)
@@ -56,6 +66,8 @@ class Service:
     patience_s: float | None = None
     layout: Layout = Layout.GO
     leaks_next: bool = False
+    shares_session: bool = False
+    """Whether the process needs the holder's session for more than this hold."""
 
     @property
     def word(self) -> str:
@@ -91,6 +103,11 @@ class Service:
     def is_stuck(self) -> bool:
         """Return whether the holder has leaked the lock, or has crashed."""
         return self.holder is not None and not is_healthy(self.truth, self.holder)
+
+    @property
+    def is_deadlocked(self) -> bool:
+        """Return whether the holder is stuck only because it is in a real deadlock."""
+        return False
 
     def start(self) -> None:
         """Start the replicas."""
@@ -139,8 +156,11 @@ class Service:
         self.truth.after(min(self.job_s, RESTART_S), work)
 
 
+@dataclass
 class SharedSession(Service):
     """Each replica has one session, which also keeps its registration alive."""
+
+    shares_session: bool = True
 
     def _attempt(self, session: LeaseLife | None = None) -> None:
         if session is None or not session.renewer:

@@ -27,6 +27,7 @@ class OnSession(Service):
     """One goroutine of a process that uses a single session for all its locks."""
 
     session: LeaseLife | None = None
+    shares_session: bool = True
 
     def _attempt(self) -> None:
         self._acquire(self.session, lambda: self.truth.after(self.rest_s, self._attempt))

@@ -99,7 +99,7 @@ class Shift:
         if words[0] == "init":
             return self._run_init(site, words, is_own=is_own)
         began_at = self.clock.now()
-        output = run_command(words, RevokeAnswers(site.cluster))
+        output = run_command(words, RevokeAnswers(site.cluster, words))
         self._record("$", output, began_at)
         return output
 

@@ -10,7 +10,14 @@ from random import Random
 from tests.simulation.obedient.cluster import LiveCluster
 from tests.simulation.obedient.crontab import CONFIG, CronLine
 from tests.simulation.obedient.properties import UNRECOGNIZED, Referee
-from tests.simulation.obedient.services import PREFIX, QUEUE, Service, list_services, open_session
+from tests.simulation.obedient.services import (
+    PREFIX,
+    QUEUE,
+    Service,
+    compact_every,
+    list_services,
+    open_session,
+)
 from tests.simulation.obedient.shift import Shift, Site
 from tests.simulation.obedient.terminal import Output, find_named
 from tests.simulation.truth import START, Purpose, Truth
@@ -21,6 +28,8 @@ SHIFT_S = 6000.0
 PRODUCTION = ("127.0.0.1:2379", "127.0.0.2:2379")
 """The default address, and another one of the same cluster."""
 STAGING = ("127.0.0.3:2379",)
+
+COMPACTION_S = 700.0
 
 SHARDS = 64
 SHARDS_CONFIG = f'[[lock]]\npattern = "{PREFIX}shards/*"\nkind = "election"\n'
@@ -67,6 +76,8 @@ class Story:
         services = self._random.sample(blocking, 2) + self._random.sample(others, 2)
         cluster = LiveCluster(self.shift.clock, truth, services)
         truth.run(START)
+        if self._seed % 2:
+            compact_every(truth, COMPACTION_S)
         for service in services:
             truth.after(self._random.uniform(0.0, 9.0), service.start)
         worker = f"{PREFIX}cron/workers/192.0.2.7".encode()

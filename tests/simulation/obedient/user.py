@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from fnmatch import fnmatchcase
+from itertools import pairwise
 
 from lockdoctor.core.locks.durations import parse_duration
 from tests.simulation.obedient.cluster import LiveCluster
@@ -16,11 +17,17 @@ MIN_LIMIT_S = 600
 
 
 class RevokeAnswers:
-    """Confirms a prompt only if its locks were stuck when the command began."""
+    """Confirms only what was a leak or a real deadlock when the command began."""
 
-    def __init__(self, cluster: LiveCluster) -> None:
+    def __init__(self, cluster: LiveCluster, words: list[str]) -> None:
         self._cluster = cluster
-        self._stuck = {service.lock for service in cluster.services if service.is_stuck}
+        stuck = [service for service in cluster.services if service.is_stuck]
+        self._diagnoses = {it.lock: "deadlock" if it.is_deadlocked else "leak" for it in stuck}
+        # A deadlock needs a session to end. A leak may end one only if nothing else needs it.
+        if ("--how", "revoke") in pairwise(words):
+            self._stuck = {service.lock for service in stuck if not service.shares_session}
+        else:
+            self._stuck = {service.lock for service in stuck if not service.is_deadlocked}
         self._question = ""
 
     def __call__(self, screen: str) -> str:
@@ -30,6 +37,10 @@ class RevokeAnswers:
             self._cluster.clock.advance(THINK_S)
             return "?"
         question, self._question = self._question, ""
+        if choices := re.search(r"type ([a-z]+)(?: or ([a-z]+))? to confirm", screen):
+            asked, *_ = find_named(question.rpartition("\n\n")[2], self._cluster.services)
+            diagnosis = self._diagnoses.get(asked.lock, "")
+            return diagnosis if diagnosis and diagnosis in choices.groups() else ""
         expected = re.search(r"\S*/\S+|\b[0-9a-f]*\d[0-9a-f]*\b", screen)
         assert expected, f"The prompt does not say what to type:\n{question}{screen}"
         if expected[0] == UNRECOGNIZED:
