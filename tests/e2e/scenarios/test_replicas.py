@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -41,6 +42,11 @@ def read_holders(etcdctl: Path, endpoint: str, names: list[str]) -> dict[str, tu
         for key in answer.get("kvs", [])[:1]:
             holders[name] = key["lease"], key["create_revision"]
     return holders
+
+
+def confirm_leak(lock: str, screen: str) -> str:
+    """Answer a prompt, which asks for the diagnosis if the current keys happen to form a cycle."""
+    return "leak" if "leak or deadlock" in " ".join(screen.split()) else lock
 
 
 @pytest.mark.usefixtures("lockclient")
@@ -80,7 +86,7 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
         for step in steps:
             lock = step.split()[2]
             is_right = lock in leaks and "--how revoke" not in step  # it is no deadlock
-            user.paste(step, lambda _, answer=lock if is_right else "": answer)
+            user.paste(step, partial(confirm_leak, lock) if is_right else lambda _: "")
         after = read_holders(etcdctl, etcd.endpoint, list(before))
         leases = subprocess.check_output([etcdctl, f"--endpoints={etcd.endpoint}", "lease", "list"])
 

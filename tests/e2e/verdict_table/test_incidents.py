@@ -35,7 +35,7 @@ def release_and_leak_again(bench, machine):
         step = suggested_revoke(machine.run("scan", "/shared/", LIMIT))
         assert suggested_revoke(machine.run("show", lock, LIMIT)) == step
         plan = machine.run("revoke", lock, LIMIT, "--dry-run")
-        assert "on a shared session" in unwrapped(plan.stdout), plan
+        assert "1 key (lease stays)" in unwrapped(plan.stdout), plan
 
         assert machine.run(*step, "--yes").code == 0
         bill_again()  # its Lock would fail if the session had ended
