@@ -234,8 +234,11 @@ class RunHistory:
     def record_early(self, data: ScanData, report: Report) -> bool:
         """Store a run that is still in progress; False on an error, which `record` will report."""
         if self._history is not None and self.prior_runs is not None and self._request.prefixes:
+            record = self._build_record(data, report)
+            # A new finding has just opened. The start of the run may predate even its hold.
+            findings = [found._replace(at=found.at or data.ended_at) for found in record.findings]
             try:
-                self._history.record(self._build_record(data, report))
+                self._history.record(replace(record, findings=findings))
             except HistoryError:
                 return False
         return True

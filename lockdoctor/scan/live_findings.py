@@ -86,11 +86,16 @@ class LiveFindings:
 def _list_findings(report: Report) -> Iterator[PriorFinding]:
     """Yield the findings that can end: those on a hold, and those on leases without a lock."""
     for verdict, lock in reversed(report.located_findings):  # a hold's worst finding comes last
-        kind, lock_id, hold, leases, *_ = identify_finding(verdict, lock)
+        seen = identify_finding(verdict, lock)
         # A lost lock is about a hold that had already ended when it was reported.
-        if (hold if lock else leases) and kind is not VerdictKind.LOST_LOCK:
+        if (seen.hold if lock else seen.leases) and seen.kind is not VerdictKind.LOST_LOCK:
             yield PriorFinding(
-                kind=kind, lock=lock_id, hold=hold, leases=leases, since_at=report.ended_at, runs=1
+                kind=seen.kind,
+                lock=seen.lock,
+                hold=seen.hold,
+                leases=seen.leases,
+                since_at=report.ended_at,
+                runs=1,
             )
 
 

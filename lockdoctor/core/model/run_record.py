@@ -52,7 +52,7 @@ class FindingSeen(NamedTuple):
     is_accepted: bool = False
     """Whether the finding is accepted in lockdoctor.toml."""
     at: float | None = None
-    """For a lost lock, when the run saw the hold expire."""
+    """When the finding opened, or a lost lock expired; None for the start of the run."""
     is_in_cycle: bool = False
 
 

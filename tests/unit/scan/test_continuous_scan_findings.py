@@ -137,6 +137,8 @@ def test_leak_that_is_freed_within_a_run_ends_once_with_its_length(tmp_path):
 
     assert ended.finding.kind is VerdictKind.LEAKED_LOCK
     assert ended.past.length_bounds_s == pytest.approx((72, 72), abs=1)
+    first_finding = next(finding for saved in server.saves for finding in saved.findings)
+    assert first_finding.at - START == pytest.approx(2 + MAX_HOLD_S, abs=3)
     *_, early, _ = server.saves
     assert early.ended_at - START == pytest.approx(74, abs=3)
     assert [past.was_reported for past in early.ended] == [True]
