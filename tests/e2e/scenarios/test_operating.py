@@ -70,6 +70,7 @@ def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
     try:
         Mutex(client.open_session(TTL_S), prefix + b"orders").enqueue()
         Mutex(client.open_session(TTL_S), prefix + b"orders").enqueue()
+        assert machine.run(f"{PROGRAM} list").returncode == 0  # step 3 of the guide's install
         baseline = machine.run(cron_command())
         assert (baseline.returncode, baseline.stdout, baseline.stderr) == (0, "", "")
 
