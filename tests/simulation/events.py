@@ -105,14 +105,25 @@ def check_continuous_scan(world: World, *, as_serve: bool = False) -> Tally:
     request = replace(request, policy=replace(request.policy, is_alerting=as_serve))
     watched_s = SERVED_S if as_serve else WATCHED_S
 
-    stored: list[Run] = []
-    store = RunHistory.record
+    stored: list[list[Run]] = []
+    saved_early: list[Run] = []
+    """The saves of the interval in progress, which only later intervals load."""
 
-    def note_stored(history: RunHistory, data: ScanData, report: Report) -> Report:
-        """Keep each interval's own report, which later ones may cite as an earlier run."""
-        stored.append(Run(look, world.limits[0], report.started_at, request))
-        stored[-1].report, stored[-1].keys_read_at = report, [report.started_at, report.ended_at]
-        return store(history, data, report)
+    def note_stored(
+        store: Callable[[RunHistory, ScanData, Report], object], *, is_final: bool
+    ) -> object:
+        """Wrap a method so that it keeps each stored report, which later ones may cite."""
+
+        def note(history: RunHistory, data: ScanData, report: Report) -> object:
+            run = Run(look, world.limits[0], report.started_at, request)
+            run.report, run.keys_read_at = report, [report.started_at, report.ended_at]
+            saved_early.append(run)
+            if is_final:
+                stored.append(saved_early.copy())
+                saved_early.clear()
+            return store(history, data, report)
+
+        return note
 
     async def scan_and_check(history: Path) -> None:
         def open_own_history() -> AbstractContextManager[History | None]:
@@ -134,14 +145,18 @@ def check_continuous_scan(world: World, *, as_serve: bool = False) -> Tally:
                 read_at = cluster.first_read_at(last)
                 run = Run(look, world.limits[0], min(last.started_at, read_at), request)
                 run.report, run.keys_read_at = last, [read_at, cluster.keys_at]
-                played.runs = [*(old for old in stored if old.ended_at < run.ended_at - 1e-3), run]
+                ended = (saves for saves in stored if saves[-1].ended_at < run.ended_at - 1e-3)
+                played.runs = [*(old for saves in ended for old in saves), run]
                 tally.add_report(played, run)  # now, before later samples extend the traces
 
     interval_s = INTERVAL_S if as_serve else continuous_scan.RUN_DURATION_S
     with (
         mock.patch.object(fakes, "POLL_S", 0.5),
         mock.patch.object(continuous_scan, "RUN_DURATION_S", interval_s),
-        mock.patch.object(RunHistory, "record", note_stored),
+        mock.patch.object(RunHistory, "record", note_stored(RunHistory.record, is_final=True)),
+        mock.patch.object(
+            RunHistory, "record_early", note_stored(RunHistory.record_early, is_final=False)
+        ),
         tempfile.TemporaryDirectory() as directory,
     ):
         asyncio.run(scan_and_check(Path(directory) / "history"))
