@@ -124,6 +124,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     """The holder's session and others wait for each other, and have for 30s."""
     is_wait_mutual: bool = False
     """`waits_for` leads back to this holder, in a cycle that is young or made of retries."""
+    is_unwatched: bool = False
+    """The scan could open no watch, so it has missed any wait between two reads of the keys."""
     is_in_grace_period: bool = False
     """The holder was stuck behind another lock until less than one limit ago."""
     held_s: float = 0.0

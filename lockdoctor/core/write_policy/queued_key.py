@@ -51,6 +51,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     """The name or pattern of a [[lock]] that nearly matches the lock, but has no effect."""
     is_successor: bool = False
     """Whether it acquired the lock after the command first read it."""
+    is_unwatched: bool = False
 
     def gather_facts(self, verdict: Verdict | None, status: str | None = None) -> Facts:
         """Return what the report says about this key, based on the given verdict."""
@@ -84,6 +85,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             waits_for=wait,
             is_wait_mutual=wait is not None and report.is_wait_mutual,
             is_in_cycle=cycle is not None,
+            is_unwatched=self.is_unwatched,
             is_in_grace_period=is_first_holder and report.is_in_grace_period,
             held_s=report.observed_held_s if is_first_holder else 0.0,
             verdict=verdict.kind if verdict else None,

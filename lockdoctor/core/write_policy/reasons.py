@@ -329,6 +329,15 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
         return USE_TERMINAL
 
 
+class WaitsUnseen(RefusalReason, frozen=True, tag="waits-unseen"):
+    """Without a watch, a worker that keeps retrying another lock looks like a leak."""
+
+    way_out = WayOut("Connect to etcd directly, or name the lock.", {})
+
+    def sentence(self) -> str:
+        return "A login through grpc-proxy gets no watch, so its holder's retries cannot be seen."
+
+
 class InGracePeriod(RefusalReason, frozen=True, tag="grace-period"):
     """The holder was stuck behind another lock until less than one limit ago."""
 

@@ -329,6 +329,11 @@ def holder_has_queued(facts: Facts, request: Request) -> Risk:
     return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt and not is_chosen else None
 
 
+def waits_unseen(facts: Facts, _: Request) -> Risk:
+    """The scan had no watch, which would show whether the holder retries another lock."""
+    return reasons.WaitsUnseen() if facts.is_unwatched else None
+
+
 def grace_period(facts: Facts, _: Request) -> Risk:
     """The holder was stuck behind another lock until less than one limit ago, and may finish."""
     return reasons.InGracePeriod() if facts.is_in_grace_period else None
@@ -508,6 +513,7 @@ KEY_RULES = (
     Rule(writer_behind_reader,      REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(holder_is_waiting,         ASK,     ASK,       OK,      FORCEABLE_BY_NAME),
     Rule(holder_has_queued,         ASK,     ASK,       OK,      FORCEABLE_BY_NAME),
+    Rule(waits_unseen,              OK,      ASK,       OK),
     Rule(grace_period,              OK,      OFFER,     OK),
     Rule(accepted,                  REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(changed_hands,             REFUSE,  REFUSE,    OK,      FORCEABLE),

@@ -198,7 +198,7 @@ def test_key_deleted_by_a_real_revoke_can_be_restored(
 
     lease = hex_id(run(locked()))
     where = ("--endpoints", etcd.endpoint, "--prefix-hex", prefix.hex(), "--no-history")
-    assert main(["revoke", lease, *where, "--window=0", "--even-if-healthy", "--yes"]) == 0
+    assert main(["revoke", lease, *where, "--window=0", "--how=revoke", "--force", "--yes"]) == 0
     assert existing_keys(etcd, prefix) == {}
     (entry,) = journal.entries()
     assert entry.result is Result.DONE

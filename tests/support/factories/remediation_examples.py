@@ -47,6 +47,7 @@ from lockdoctor.core.write_policy.reasons import (
     TreatSkip,
     UnselectedCompanion,
     UnselectedKeys,
+    WaitsUnseen,
 )
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import (
@@ -110,6 +111,7 @@ REASONS: tuple[RefusalReason, ...] = (
     LeaderNeedsHow(may_revoke=True),
     LeaseNeedsHow(may_revoke=False),
     NamedLikeLeader(),
+    WaitsUnseen(),
     IsWaiter(),
     NewHolder(b"/my-lock/orders", KEY),
     NotTreated(TreatSkip.ENOUGH_TODAY),

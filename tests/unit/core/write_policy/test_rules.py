@@ -107,6 +107,7 @@ KEY_CASES = {
         {},
     ),
     "named_like_leader": ({"is_named_like_leader": True}, {}, OFFERED_BY_PREFIX, {}),
+    "waits_unseen": ({"is_unwatched": True}, {}, "allow allow ask refuse", {}),
     "grace_period": ({"is_in_grace_period": True}, {}, OFFERED_BY_PREFIX, {}),
     "prefix_of_another_lock": ({"neighbor_of": b"/l/j"}, {}, OFFERED_BY_PREFIX, {}),
     "accepted": ({"accepted": ACCEPTED}, {}, ONLY_BY_FORCE, {}),

@@ -118,6 +118,7 @@ REASONS = {
     "not-found",
     "not-judged",
     "needs-how",
+    "waits-unseen",
     "named-like-leader",
     "not-over-limit",
     "may-be-waiting",

@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.evidence.coverage import CoverageGapReason
+from lockdoctor.core.inference.watch_events import WatchGap
+from lockdoctor.etcd.client import EtcdCluster
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 
 A, B = "/shop/a", "/shop/b"
@@ -147,3 +150,17 @@ def test_prompt_advises_a_restart_if_two_holders_retry_each_others_locks(inciden
     screen = unwrapped(incident.run("revoke -p /shop/ --window 35s", "\n\n"))
 
     assert screen.count("skip this and restart one") == 2
+
+
+@pytest.mark.parametrize(("target", "is_freed"), [("-p /shop/", False), (A, True)])
+def test_script_without_a_watch_frees_a_lock_only_by_name(incident, target, is_freed):
+    async def watch_through_proxy(*_):
+        yield WatchGap(seen_at=incident.cluster.now, why=CoverageGapReason.LOGIN_THROUGH_PROXY)
+
+    incident.lock(A)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdCluster, "watch", watch_through_proxy)
+        incident.run(f"revoke {target} --max-hold 1s --yes")
+
+    assert (incident.status, len(keys_of(incident))) == ((0, 0) if is_freed else (1, 1))
