@@ -19,7 +19,7 @@ from lockdoctor.core.report.report import Report
 SAVE_INTERVAL_S = 60.0
 """The minimum average time between early saves. Each one adds a run to the history."""
 
-SAVE_COST_FACTOR = 100
+SAVE_COST_FACTOR = 200
 """The average time between early saves is also at least this many times what a save takes."""
 
 SAVE_BURST_S = 3 * SAVE_INTERVAL_S

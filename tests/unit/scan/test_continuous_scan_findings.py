@@ -23,7 +23,7 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.sqlite_store import SqliteHistory
-from lockdoctor.scan.continuous_scan import scan_continuously
+from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -197,6 +197,27 @@ def test_stream_of_findings_is_saved_about_once_a_minute_and_each_hold_counts_on
     assert len(ended) == holds
     assert 4 <= len(server.saves) <= 8
     assert sum(past.count for past in stored_holds(server)) == holds
+
+
+def test_early_save_in_a_new_run_keeps_an_older_finding_and_counts_no_hold_twice(tmp_path):
+    short_holds = 20
+
+    def campaign_twice(cluster: FakeCluster) -> None:
+        for session in (cluster.session(60), cluster.session(60)):
+            cluster.put(b"/l/leader/%x" % session, b"10.0.0.7:8080", lease_id=session)
+
+    def setup(server: Server) -> None:
+        campaign_twice(server.cluster)
+        for number in range(short_holds):
+            server.after(RUN_DURATION_S - 50 + 2 * number, job, 1, 60, b"/l/short")
+        server.after(RUN_DURATION_S - MAX_HOLD_S + 3, leak, b"/l/late")
+
+    server, _ = serve(tmp_path, setup, for_s=RUN_DURATION_S + 20)
+
+    *_, early, _ = server.saves
+    assert RUN_DURATION_S < early.ended_at - START < RUN_DURATION_S + 10
+    assert VerdictKind.SELF_DEADLOCK in {finding.kind for finding in early.findings}
+    assert sum(past.count for past in stored_holds(server)) == short_holds
 
 
 def test_hold_that_revoke_stored_first_gets_the_length_that_the_watch_timed(tmp_path):
