@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.policy import ConfigTable, Scope, is_under_prefix
 
 
@@ -15,7 +14,7 @@ def list_unchecked_locks(
     """Return the [[lock]] tables of locks and elections that no key under the prefixes matches."""
 
     def is_reached(table: ConfigTable, prefix: bytes) -> bool:
-        start = find_table_start(table)
+        start = table.start
         is_wider = start != table.prefix and prefix.startswith(start)  # /jobs/* around /jobs/a/
         return is_wider or is_under_prefix(start, prefix)
 
@@ -26,8 +25,3 @@ def list_unchecked_locks(
         and table.limits.get("kind", Kind.LOCK) in {Kind.LOCK, Kind.ELECTION}
         and not any(is_reached(table, prefix) for prefix in prefixes)
     ]
-
-
-def find_table_start(table: ConfigTable) -> bytes:
-    """Return how all names that a table matches begin: /jobs/ for the pattern /jobs/*/run."""
-    return table.prefix.partition(WILDCARD)[0] if table.scope is Scope.PATTERN else table.prefix

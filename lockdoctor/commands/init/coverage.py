@@ -8,7 +8,7 @@ from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.scope import reaches
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS
 from lockdoctor.config.tables import TOP
-from lockdoctor.config.unchecked_locks import find_table_start, list_unchecked_locks
+from lockdoctor.config.unchecked_locks import list_unchecked_locks
 from lockdoctor.core.formatting import brief_name, count, format_datetime
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
 from lockdoctor.core.locks.locks import Kind, Lock
@@ -37,7 +37,7 @@ def find_lock_prefixes(
     locks += (lock for family in declared for lock in family.freed)
     directories = {*report.prefixes, *(lock.name + b"/" for lock in locks if lock.has_queue)}
     tables = [family.new_table for family in declared]
-    tables += (table for table in policy.tables if find_table_start(table).rstrip(b"/") in names)
+    tables += (table for table in policy.tables if table.start.rstrip(b"/") in names)
     tables += (t for family in freed for t in family.tables if is_warning_pattern(t))
     needed: dict[bytes, list[ConfigTable]] = {}
     for table in list_unchecked_locks(tables, ()):
@@ -59,7 +59,7 @@ def _find_narrowest_prefix(table: ConfigTable, directories: Container[bytes]) ->
     The prefix /jobs also covers /jobs-old. So if the lock's keys are known to be under /jobs/,
     because it is a mutex or because the user typed that slash, the prefix is /jobs/.
     """
-    start = find_table_start(table)
+    start = table.start
     return start + b"/" if table.scope is Scope.NAME and start + b"/" in directories else start
 
 

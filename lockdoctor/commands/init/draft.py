@@ -21,7 +21,6 @@ from lockdoctor.commands.init.patterns import (
 )
 from lockdoctor.commands.init.survey import Survey
 from lockdoctor.config.tables import merge_tables
-from lockdoctor.config.unchecked_locks import find_table_start
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind, LockId
@@ -133,7 +132,7 @@ class Draft(Struct):
         is_beside_leak = wider.has_leaked and wider.subject == build_sibling_pattern(own)
         has_other_locks = is_beside_leak or bool(neighbors & self.survey.used_as_locks)
         skipped = self.left_to_warn.intersection(wider.also_matches)
-        if wider.is_widened and not find_table_start(wider.new_table).strip(b"/"):
+        if wider.is_widened and not wider.new_table.start.strip(b"/"):
             why = "checks would have to read every key"
         elif skipped and not wider.new_table.only_warns:
             why = f"it matches {brief_name(min(skipped))}, which you skipped"

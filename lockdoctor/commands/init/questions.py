@@ -18,7 +18,6 @@ from lockdoctor.commands.init.matches import Match, describe_matches, find_match
 from lockdoctor.commands.init.patterns import list_named_locks, narrow
 from lockdoctor.commands.init.proposals import suggest_warning_s
 from lockdoctor.commands.init.screen import Dialog
-from lockdoctor.config.unchecked_locks import find_table_start
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.hand_made import is_named_like_lock
@@ -241,9 +240,7 @@ class Interview(Struct):
         say, policy = self.dialog.say, self.draft.build_policy(self.draft.list_other_tables(wider))
         # This run may have read only one lock, and the history lacks a registration that is new.
         try:
-            locks = self.read_locks(
-                find_table_start(wider.new_table), self.draft.build_policy([wider])
-            )
+            locks = self.read_locks(wider.new_table.start, self.draft.build_policy([wider]))
         except ClusterError as error:
             say("", f"Cannot list the keys that {pattern} matches now. {safe(str(error))}")
             if declares_locks:

@@ -205,6 +205,11 @@ class ConfigTable(Struct, frozen=True):
     scope: Scope = Scope.PREFIX
 
     @property
+    def start(self) -> bytes:
+        """How all names that the table matches begin: /jobs/ for the pattern /jobs/*/run."""
+        return self.prefix.partition(WILDCARD)[0] if self.scope is Scope.PATTERN else self.prefix
+
+    @property
     def concerns_holds(self) -> bool:
         """Whether the table sets a kind, a limit on holds, or unattended remediation."""
         return bool(self.remediation) or any(LIMITS[name].about == "hold" for name in self.limits)
@@ -440,11 +445,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def _configured_prefixes(self) -> tuple[bytes, ...]:
-        return tuple(
-            table.prefix.partition(WILDCARD)[0] if table.scope is Scope.PATTERN else table.prefix
-            for table in self.tables
-            if "kind" in table.limits
-        )
+        return tuple(table.start for table in self.tables if "kind" in table.limits)
 
     def kind_of(self, name: bytes) -> Kind | None:
         """Return the configured kind of a lock, or None."""
