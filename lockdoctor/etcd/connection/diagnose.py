@@ -43,14 +43,6 @@ MAX_NAMES = 8
 """The most names from a certificate to list in a message."""
 
 
-async def accepts_plaintext(endpoint: Endpoint, timeout_s: float) -> bool:
-    """Return whether an endpoint accepts plaintext HTTP/2, and so gRPC without TLS."""
-    try:
-        return await asyncio.wait_for(_serves_http2(endpoint), timeout_s)
-    except (TimeoutError, asyncio.TimeoutError, OSError):
-        return False
-
-
 async def diagnose_endpoint(
     endpoint: Endpoint, tls: TlsSettings, timeout_s: float, fallback: str
 ) -> str:

@@ -7,7 +7,6 @@ import ssl
 from typing import TypeAlias
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.certificate import Validity, read_validity
@@ -61,11 +60,6 @@ class TlsSettings(Struct, frozen=True, kw_only=True):
         """
         files = self.cacert or self.cert or self.key
         return bool(files or self.server_name or self.is_required or not self.is_verified)
-
-    @property
-    def is_only_implied(self) -> bool:
-        """Return whether TLS is on only because --insecure-skip-tls-verify implies it."""
-        return self.is_enabled and not replace(self, is_verified=True).is_enabled
 
     def expected_name(self, host: str) -> str:
         """Return the name that this host's certificate must have."""

@@ -274,18 +274,12 @@ def test_skip_verify_accepts_any_certificate(
     run(connects(server.endpoint, insecure_skip_tls_verify=True, cacert=stranger.cert))
 
 
-def test_skip_verify_falls_back_to_plaintext_only_without_a_scheme(etcd: EtcdServer) -> None:
+@pytest.mark.parametrize("scheme", ["", "https://"])
+def test_skip_verify_never_falls_back_to_plaintext(etcd: EtcdServer, scheme: str) -> None:
+    message = run(connect_error(f"{scheme}{etcd.address}", insecure_skip_tls_verify=True))
 
-    async def notes() -> list[str]:
-        async with connected(etcd.address, insecure_skip_tls_verify=True) as cluster:
-            assert [lease async for lease in cluster.read_leases([LeaseId(7)], with_keys=True)]
-            return cluster.notes
-
-    assert run(notes()) == [
-        f"{etcd.address} does not use TLS. Use http://{etcd.address} as its endpoint."
-    ]
-    message = run(connect_error(f"https://{etcd.address}", insecure_skip_tls_verify=True))
     assert f"it does not use TLS: use http://{etcd.address}" in message
+    run(connects(etcd.endpoint, insecure_skip_tls_verify=True))
 
 
 def test_skip_verify_still_sends_the_client_certificate(
