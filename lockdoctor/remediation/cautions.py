@@ -166,7 +166,10 @@ def _list_ended_sessions(targets: Sequence[Target]) -> list[Target]:
 def describe_client_impact(target: Target) -> str:
     """Return a warning about what the action does to the client that owns the target."""
     if not target.approved_holds:
-        return "If a keyless lease is still in use, its client's session ends."
+        return (
+            "A session that a process reuses has no key between two locks. If you revoke it, every"
+            " later Lock there fails."
+        )
     if not target.frees_lock:
         return "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
     if target.action is Action.REVOKE:

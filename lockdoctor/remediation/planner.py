@@ -207,13 +207,16 @@ async def _read_again(
     """Re-read a candidate's keys, and look up the facts that a scan does not collect."""
     names = [contender.queued.key.key for contender in candidate.contenders]
     attached = list_attached_keys(lease)
-    # A key-only write needs no other key, unless it is the default and a prompt may offer a revoke.
-    may_revoke = selection.action in {None, Action.REVOKE} and len(attached) <= selection.max_keys
-    others = set(attached) if may_revoke else candidate.companion_keys.intersection(attached)
-    keys = await read_keys(context.key_writer, [*names, *sorted(others)])
+    names += candidate.companion_keys.intersection(attached)
+    keys = await read_keys(context.key_writer, names)
     waits: frozenset[bytes] = frozenset()
-    if may_revoke and others.difference(names):
-        waits = await find_waits_in_cycle(context, candidate.lease_id, keys.values())
+    # A key-only write needs no other key. But beside that default, a prompt may offer a revoke.
+    may_revoke = selection.action in {None, Action.REVOKE} and len(attached) <= selection.max_keys
+    if may_revoke and (others := set(attached).difference(names)):
+        # etcd 3.4 lists a lease's keys even to a role that may not read them.
+        with contextlib.suppress(*(() if selection.action else (AccessDeniedError,))):
+            keys |= await read_keys(context.key_writer, sorted(others))
+            waits = await find_waits_in_cycle(context, candidate.lease_id, keys.values())
     guarded, overwritten = set(), set()
     for contender in candidate.contenders:
         name, facts = contender.queued.key.key, contender.facts

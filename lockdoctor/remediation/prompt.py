@@ -7,6 +7,7 @@ import enum
 import sys
 import textwrap
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import NamedTuple, TextIO
 
 from msgspec.structs import replace
@@ -201,8 +202,17 @@ def _build_series(
 
 
 def _wrap(lines: Sequence[str]) -> str:
-    wrapper = textwrap.TextWrapper(terminal_width(), break_long_words=False, break_on_hyphens=False)
-    return "".join(f"{wrapper.fill(line)}\n" for text in lines for line in text.splitlines())
+    fill = partial(textwrap.fill, break_long_words=False, break_on_hyphens=False)
+    width = terminal_width()
+    return "".join(
+        f"{fill(line, width, subsequent_indent=_find_indent(line))}\n"
+        for text in lines
+        for line in text.splitlines()
+    )
+
+
+def _find_indent(line: str) -> str:
+    return "  " if line.startswith("- ") else ""
 
 
 def _build_question(targets: Sequence[Target], lines: Sequence[str], plan: RevokePlan) -> Question:

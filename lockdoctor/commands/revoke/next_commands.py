@@ -28,16 +28,14 @@ from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     Flags,
     FlagValue,
+    Target,
     build_command,
     is_nameable,
     revoke_command,
     scan_command,
     show_name_command,
 )
-from lockdoctor.output.messages.suggested_commands import (
-    Target as Argument,
-)
-from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan, Target
+from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan
 
 MAX_NAMED_KEYS = 10
 """The maximum number of keys that one suggested command names."""
@@ -151,17 +149,12 @@ class RevokeSuggestions(Struct, frozen=True):
         """Return this command with a --max that covers every selected target."""
         return self._repeat_with({"--max": total})
 
-    def end_session(self, target: Target) -> str:
-        """Return the command that frees a target's hold by revoking its lease."""
-        first = target.approved_holds[0]
+    def end_session(self, lease_id: LeaseId) -> str:
+        """Return the command that revokes a holder's lease, instead of deleting only its key."""
+        # Not by name: if the user pastes it after the write, that would select the next holder.
         flags = {**_NO_OTHER_TARGETS, "--how": Action.REVOKE.value, **reasons.PROMPT_FLAGS}
-        # With --force, the lock's name could select a healthy new holder by then.
-        is_exact = self.flags.force or self.flags.whole_prefix or not first.is_holder
-        if is_nameable(first.lock.name) and not (is_exact or target.approved_holds[1:]):
-            return self._build_revoke(flags, [first.lock.name])
-        return self._build_revoke(
-            {**flags, "--force": self.flags.force or self.flags.whole_prefix}, [target.lease_id]
-        )
+        is_forced = self.flags.force or self.flags.whole_prefix
+        return self._build_revoke({**flags, "--force": is_forced}, [lease_id])
 
     def revoke_keyless_lease(self, lease_id: LeaseId) -> str:
         """Return the command that asks about a lease whose last key was just deleted."""
@@ -232,7 +225,7 @@ class RevokeSuggestions(Struct, frozen=True):
         return self._build_revoke(changes, list(map(os.fsencode, self.flags.target)))
 
     def _build_revoke(
-        self, changes: Flags, targets: Sequence[Argument] = (), *, count: int = 0
+        self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0
     ) -> str:
         """
         Return this run's `revoke` command with some flags changed.

@@ -402,11 +402,13 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
 
 def _render_end_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
     """Render the commands that would revoke the leases that the plan keeps."""
+    if commands.flags.yes and not commands.flags.dry_run:
+        return  # it is too late to choose, and the result has the command for what is left
     kept = [target for target in targets if target.alternative and not target.question]
     for target in kept[:MAX_SESSION_STEPS]:
         of = f" of {format_target_name(target)}" if targets[1:] else ""
-        yield Text(f"To end the {name_session([target])}{of} too, if it serves nothing else:")
-        yield NoWrapText(f"  {commands.end_session(target)}")
+        yield Text(f"To end the {name_session([target])}{of} instead, if it serves nothing else:")
+        yield NoWrapText(f"  {commands.end_session(target.lease_id)}")
     if more := len(kept[MAX_SESSION_STEPS:]):
         yield Text(f"The same works for {count(more, 'more lock')}.")
 
@@ -441,7 +443,7 @@ def render_target_result(
         yield indented(sentence) if is_named else Text(sentence)
     if is_kept and target.lease_id and not target.has_exited:
         noun = name_session([target])
-        yield Text(f"Its {noun} stays open, since the process may use it for other locks.")
+        yield Text(f"The old holder's {noun} stays open, since it may serve other locks.")
     if result.undo_until is not None and result.entry_id is not None:
         yield NoWrapText(f"  To undo it:  {commands.undo(result.entry_id)}")
 

@@ -376,9 +376,14 @@ def unlisted_keys(facts: Facts, _: Request) -> Risk:
 
 
 def too_many_keys(facts: Facts, request: Request) -> Risk:
-    """The lease would be revoked, but has more keys than `--max-keys` (10)."""
+    """
+    The lease has over `--max-keys` (10) keys, and would be revoked, or a script has no `--how`.
+
+    A worker that owns twelve shards on one session looks like twelve leaks.
+    """
     key_count = facts.lease.key_count or 0
-    if facts.lease.action_revokes and key_count > request.max_keys:
+    is_unchosen = request.action is None and request.caller is not Caller.PROMPT
+    if (facts.lease.action_revokes or is_unchosen) and key_count > request.max_keys:
         return reasons.TooManyKeys(key_count, request.max_keys)
     return None
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.writer import EtcdWriter
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.lint.lock_module import HEAD, HELPERS
@@ -113,6 +114,45 @@ def test_plan_for_a_key_alone_prints_the_command_that_ends_the_session(incident,
     incident.run(step, f"{LOCK}\n")
 
     assert incident.cluster.lease_ids == set()
+
+
+def test_command_that_ends_the_session_spares_the_next_holder_if_it_is_pasted_late(incident):
+    leaker, waiter = leak_between_jobs(incident), incident.lock(LOCK)
+
+    step = revoke_steps(incident.run(REVOKE, f"{LOCK}\n"))[0]
+    incident.run(step, f"{LOCK}\n{hex_id(leaker)}\n")
+
+    assert incident.cluster.lease_ids == {waiter}
+
+
+@pytest.mark.parametrize(("count", "is_freed"), [(10, True), (11, False)])
+def test_script_is_refused_more_holds_on_one_session_than_max_keys(incident, count, is_freed):
+    session = incident.cluster.session(15)
+    for number in range(count):
+        incident.lock(f"/shop/shard/{number}", session)
+
+    incident.run(f"revoke -p /shop/ {OVER} --yes")
+
+    assert len(incident.cluster.key_names) == (0 if is_freed else count)
+
+
+@pytest.mark.parametrize(("how", "is_freed"), [("", True), ("--include-outside-keys", False)])
+def test_prompt_deletes_the_key_beside_one_that_is_listed_but_may_not_be_read(
+    incident, how, is_freed
+):
+    incident.cluster.put(b"/services/shop", b"up", incident.lock(LOCK))
+    read = EtcdWriter.key
+
+    async def deny_services(_writer, key, revision=None):
+        if key.startswith(b"/services/"):
+            raise AccessDeniedError("This etcd user may not read the key")
+        return await read(key, revision)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdWriter, "key", deny_services)
+        incident.run(f"{REVOKE} {how}", f"{LOCK}\n")
+
+    assert len(incident.cluster.key_names) == (1 if is_freed else 2)
 
 
 def test_no_command_to_end_a_session_is_printed_while_it_has_another_key(incident):

@@ -109,12 +109,13 @@ def test_suggestion_of_revoke_selects_only_the_other_locks(incident):
     assert set(incident.cluster.key_names) == before
 
 
-def test_script_that_selects_suspects_still_gets_it(incident):
+@pytest.mark.parametrize(("target", "is_freed"), [("--prefix /controller/", False), (MUTEX, True)])
+def test_script_that_selects_suspects_gets_it_only_by_name(incident, target, is_freed):
     incident.lock(MUTEX)
 
-    incident.run("revoke --prefix /controller/ --verdict suspect --yes")
+    incident.run(f"revoke {target} --verdict suspect --yes")
 
-    assert not incident.cluster.key_names
+    assert (not incident.cluster.key_names) is is_freed
 
 
 @pytest.mark.parametrize("name", ["/locks/master-data-sync", "/master/locks/order-42"])

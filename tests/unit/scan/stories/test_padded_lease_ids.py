@@ -109,8 +109,8 @@ def deadlock(incident, first, second):
         (block, "revoke --prefix /l/ --verdict blocking"),
         (block, "revoke /l/job --force"),
         (block, "revoke /l/job --max-hold 5s"),
-        (deadlock, "revoke /l/job"),
-        (deadlock, f"revoke {LEASE:016x}"),
+        (deadlock, "revoke /l/job --how revoke --force"),
+        (deadlock, f"revoke {LEASE:016x} --how revoke --force"),
     ],
 )
 @pytest.mark.parametrize("proof", ["none", "--kind lock", "an ordinary key"])
@@ -158,7 +158,7 @@ def test_script_needs_force_for_a_waiter(incident, target, holder):
     incident.run(f"revoke {target} --kind lock --max-hold 5s --yes")
     assert (incident.status, keys_of(incident)) == (1, before)
 
-    incident.run(f"revoke {target} --kind lock --force --yes")
+    incident.run(f"revoke {target} --kind lock --how revoke --force --yes")
     assert (incident.status, keys_of(incident)) == (0, before - {KEY})
 
 

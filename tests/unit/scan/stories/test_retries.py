@@ -65,7 +65,7 @@ def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(inci
     assert f"/l/orders/{leaker:x}" in keys_of(incident)
 
     screen = incident.run(step, typed="/l/orders\n")
-    assert "has queued for /l/nightly" in screen or "--prefix" not in step  # else it is not read
+    assert "stuck behind /l/nightly" in screen or "--prefix" not in step  # else it is not read
     assert keys_of(incident) - {f"/l/nightly/{leaker:x}"} == {f"/l/nightly/{job:x}"}
 
 
@@ -94,7 +94,7 @@ def test_steps_of_a_check_without_limits_put_the_worker_last(incident):
     assert steps == ["lockdoctor revoke /l/stock", "lockdoctor revoke /l/orders"]
 
 
-def test_attempt_that_only_the_history_knows_protects_except_by_name(incident):
+def test_attempt_that_only_the_history_knows_protects_except_by_name_with_how(incident):
     incident.lock("/l/stock")
     retry(incident, "/l/stock", incident.lock("/l/orders"), times=1)
     incident.run("check /l/")
@@ -102,7 +102,9 @@ def test_attempt_that_only_the_history_knows_protects_except_by_name(incident):
     incident.cluster.compact()
     line = "revoke --prefix /l/ --max-hold 10s --dry-run"
 
-    by_prefix, by_name = (incident.json(line + name)["plan"] for name in ("", " /l/orders"))
+    by_prefix, by_name = (
+        incident.json(line + name)["plan"] for name in ("", " /l/orders --how release")
+    )
 
     assert [refusal["lock"] for refusal in by_prefix["refused"]] == ["/l/orders"]
     assert (len(by_name["targets"]), by_name["refused"]) == (1, [])
