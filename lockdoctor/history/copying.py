@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
@@ -17,7 +17,12 @@ from lockdoctor.errors import HistoryError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.database import queries
 from lockdoctor.history.database.queries import Connection, sql, transaction
-from lockdoctor.history.database.sqlite import connect, connect_read_only, translating_errors
+from lockdoctor.history.database.sqlite import (
+    connect,
+    connect_read_only,
+    read_format,
+    translating_errors,
+)
 
 COPY_WAIT_S = 5.0
 """How long a copy waits for another run's write lock."""
@@ -81,6 +86,11 @@ def copy_history(source: HistoryLocation, target: HistoryLocation) -> CopyResult
         HistoryError: The target contains other runs, it differs after the copy, or either side is
             unusable.
     """
+    # Opening the target would migrate it, and it may be the backup for going back to that release.
+    if 0 < _read_format(target) < len(queries.STEPS):
+        raise HistoryError(
+            f"{target} is from an older lockdoctor. Copy to a new file or an empty database."
+        )
     with (
         _open_database(source, only_reads=True) as source_db,
         _open_database(target) as target_db,
@@ -112,6 +122,18 @@ def copy_history(source: HistoryLocation, target: HistoryLocation) -> CopyResult
         )
     rows = sum(table.rows for table in expected.values())
     return CopyResult(expected["run"].rows, rows, any(table.rows for table in existing.values()))
+
+
+def _read_format(place: HistoryLocation) -> int:
+    """Return a history's schema version; 0 if it is missing or unusable."""
+    with suppress(HistoryError):
+        if isinstance(place, Path):
+            return read_format(place, COPY_WAIT_S)
+        from lockdoctor.history.database import postgres  # noqa: PLC0415  # optional extra
+
+        with closing(postgres.connect_read_only(place, 0)) as database:
+            return postgres.read_schema_version(database)
+    return 0
 
 
 def _schema_tables() -> Tables:

@@ -165,7 +165,7 @@ class Run(Generic[_Flags_co]):
 
 def load_config(flags: ConnectionFlags) -> Config:
     """
-    Find and read the config file. Call it once per command: it can be a pipe.
+    Find and read the config file.
 
     It is a command's first input, so this also applies --timeout to all pipes.
     """

@@ -133,7 +133,7 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         Return the findings that count toward the status.
 
         In a first run, only proven findings count, because an unproven one can wait for the next
-        run. The exception is a deadlock, which always counts, even if it is only likely.
+        run. The exception is a deadlock, which always counts.
         """
         return tuple(
             finding

@@ -55,7 +55,7 @@ def strip_public_path(path: str, raw: bytes, urls: Iterable[PublicUrl]) -> tuple
 
     Args:
         path: The request path, percent-decoded.
-        raw: The request path as sent. A lock name in it may contain encoded slashes.
+        raw: The request path as sent. It may contain encoded slashes.
 
     Returns:
         What remains of `path` and of `raw`, or None if no public URL matches.

@@ -258,6 +258,20 @@ def test_reader_does_not_migrate(released: Released) -> None:
     assert read_everything() == unmigrated
 
 
+def test_copy_refuses_an_older_target_without_migrating_it(
+    released: Released, tmp_path: Path
+) -> None:
+    """The target may be the backup for going back to that release."""
+    backup, source = released(LAST_OF_FORMAT_11), tmp_path / "source.sqlite3"
+    open_history(source, NOW).close()
+    before = read_tables(backup)
+
+    with pytest.raises(HistoryError, match="older lockdoctor"):
+        copy_history(source, backup)
+
+    assert read_tables(backup) == before
+
+
 def test_read_only_file_is_read_and_copied_but_not_migrated(tmp_path: Path) -> None:
     source = copy_released_history(LAST_OF_FORMAT_11, tmp_path)
     content, records = source.read_bytes(), exported(source)

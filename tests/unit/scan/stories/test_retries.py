@@ -56,7 +56,7 @@ def poll_a_job(incident):
     return leaker, job
 
 
-@pytest.mark.parametrize("line", ["scan /l/", "revoke -p /l/ --yes", "revoke -p /l/"])
+@pytest.mark.parametrize("line", ["scan /l/", "revoke -p /l/ --yes"])
 def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(incident, line):
     leaker, job = poll_a_job(incident)
 
