@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
@@ -122,7 +122,7 @@ class Cluster(Protocol):
     async def client_urls(self) -> tuple[str, ...]:
         """Return the URLs that the members advertise to clients."""
 
-    def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
+    def watch(self, prefix: bytes, from_revision: int) -> AsyncGenerator[WatchEvent, None]:
         """
         Yield the changes to a prefix's keys in revision order, until closed.
 

@@ -53,6 +53,7 @@ from lockdoctor.remediation.plan.model import (
     Target,
 )
 from lockdoctor.remediation.plan.selection import select_candidates
+from lockdoctor.remediation.retry_cycles import RetryCycles
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
 
@@ -74,14 +75,16 @@ async def plan_revocation(
     offered: list[Target] = []
     refused: list[Refusal] = []
     holders = HolderIndex(report, context.recipes)
-    counter = HoldCounter(context.cluster)
+    counter, cycles = HoldCounter(context.cluster), RetryCycles(context)
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
         leases = await _read_leases(context.cluster, batch)
         for candidate in batch:
             lease = leases.get(candidate.lease_id)
-            planned = await _plan_candidate(context, report, selection, candidate, lease, counter)
+            planned = await _plan_candidate(
+                context, report, selection, candidate, lease, counter, cycles
+            )
             if isinstance(planned, Refusal):
                 refused.append(planned)
             else:
@@ -129,6 +132,7 @@ async def _plan_candidate(
     candidate: Candidate,
     lease: Sample | FailedSample | None,
     counter: HoldCounter,
+    cycles: RetryCycles,
 ) -> Target | Refusal:
     """Read a candidate's keys again, and return it as a target or a refusal."""
     if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
@@ -143,6 +147,12 @@ async def _plan_candidate(
     is_default = selection.action is None and candidate.lease_id not in selection.leases
     if is_default and len(list_attached_keys(lease)) == 1:
         fresh = replace(fresh, hold_count=await counter.count_holds(candidate.lease_id))
+    # A script refuses a lease with other keys anyway, and one that never had any has not waited.
+    is_bare = len(list_attached_keys(lease)) == len(candidate.contenders) and fresh.hold_count != 1
+    for queued in (key.queued for key in candidate.contenders if is_default and is_bare):
+        if queued.is_holder and not fresh.is_retrying_in_cycle:
+            is_found = queued.report.is_wait_mutual or await cycles.includes(queued.report)
+            fresh = replace(fresh, is_retrying_in_cycle=is_found)
     fresh = replace(fresh, alarms=report.cluster.alarms or ())
     return approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
-from typing import cast
 
 from msgspec import Struct
 
@@ -29,7 +28,6 @@ from lockdoctor.core.inference.ttl_resets import Traces
 from lockdoctor.core.inference.watch_events import (
     KeyDeleted,
     KeyPut,
-    WatchEvent,
     WatchGap,
     WatchProgress,
 )
@@ -327,7 +325,7 @@ class _Replay:
         # it reports progress, such as 62s for 620,000 revisions, which is no stall.
         allowed_s = MAX_REPLAY_STALL_S + (status.revision - revision) / MIN_REPLAY_RATE
         self._give_up_at = status.answered_at + allowed_s
-        events = cast("AsyncGenerator[WatchEvent]", self._cluster.watch(prefix, revision + 1))
+        events = self._cluster.watch(prefix, revision + 1)
         async with aclosing(events):
             async for event in events:
                 if isinstance(event, WatchGap):

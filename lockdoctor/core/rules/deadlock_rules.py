@@ -235,12 +235,13 @@ class _WaitAnalyzer:
         """
         Return a note on the first cycle that is still too young to count as a deadlock.
 
-        Locks whose family has had a hold end, in this run or in the history, are skipped.
+        Locks whose family has had a hold end, in this run or in the history, are skipped. So are
+        those whose waiters time out, because no longer scan would call that a deadlock.
         """
         locks = (
             report.lock
             for report in self.reports.values()
-            if report.record is None
+            if report.record is None and not report.gave_up_count
             if not (released_families and family_of(report.lock.id) in released_families)
         )
         for cycle in self._find_lasting_cycles(WaitGraph(locks)):

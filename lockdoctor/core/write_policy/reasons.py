@@ -159,14 +159,16 @@ class CycleNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
     }
 
     def sentence(self) -> str:
-        return "In a cycle, a leak and a deadlock look the same, and --how must say which it is."
+        text = "In a cycle, a leak and a deadlock look the same, and --how must say which it is."
+        return text if self.may_revoke else f"{text} If it is a deadlock, restart one holder."
 
 
 class LeaderNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
     """The holder may be a leader, which would not notice that only its key is gone."""
 
     def sentence(self) -> str:
-        return "Deleting only a leader's key leaves two leaders, so --how must choose the write."
+        text = "Deleting only a leader's key leaves two leaders, so --how must choose the write."
+        return text if self.may_revoke else f"{text} If it is a leader, restart it instead."
 
 
 class LeaseNeedsHow(NeedsHow, frozen=True, tag="needs-how"):

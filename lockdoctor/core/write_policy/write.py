@@ -166,14 +166,15 @@ def leader(case: Case) -> bool:
     return any(facts.is_election or facts.is_named_like_leader for facts in case.selected)
 
 
+def any_other_hold_in_cycle(case: Case) -> bool:
+    """The hold is in a cycle of retries, or in a cycle with other keys on its lease."""
+    has_waits = any(key.is_wait for key in case.lease.other_keys)
+    return has_waits or any(facts.is_in_cycle or facts.is_wait_mutual for facts in case.selected)
+
+
 def lease_with_other_keys(case: Case) -> bool:
     """The lease has a key that was not selected, or this etcd user may not list its keys."""
     return bool(case.lease.other_keys) or case.lease.key_count is None
-
-
-def hold_between_retries(case: Case) -> bool:
-    """The holder and the holder of another lock keep retrying each other's locks."""
-    return any(facts.is_wait_mutual for facts in case.selected)
 
 
 def any_other_hold(_: Case) -> bool:
@@ -213,8 +214,8 @@ DEFAULT_WRITES = (
     Row(own_lease,               Action.REVOKE,  OK),
     Row(hold_in_cycle,           Action.RELEASE, ASK,         _needs_how(reasons.CycleNeedsHow)),
     Row(leader,                  Action.RELEASE, ASK,         _needs_how(reasons.LeaderNeedsHow)),
+    Row(any_other_hold_in_cycle, Action.RELEASE, PROMPT_ONLY, _needs_how(reasons.CycleNeedsHow)),
     Row(lease_with_other_keys,   Action.RELEASE, PROMPT_ONLY, _list_other_keys),
-    Row(hold_between_retries,    Action.RELEASE, PROMPT_ONLY, _needs_how(reasons.CycleNeedsHow)),
     Row(any_other_hold,          Action.RELEASE, OK),
 )
 # fmt: on

@@ -85,6 +85,15 @@ def test_script_is_refused_in_a_cycle_and_prints_both_writes(incident, flags):
     assert len(keys_of(incident)) == 2
 
 
+def test_script_that_may_not_end_a_deadlocked_session_is_told_to_restart_it(incident):
+    incident.cluster.put(b"/services/web-1", b"up", form_cycle(incident)[0])
+
+    screen = incident.run(f"revoke {A} --force --yes")
+
+    assert "If it is a deadlock, restart one holder." in unwrapped(screen)
+    assert len(keys_of(incident)) == 5
+
+
 @pytest.mark.parametrize(("flags", "left"), [("", 4), ("--force", 2)])
 def test_script_needs_both_how_and_force_in_a_cycle(incident, flags, left):
     form_cycle(incident)
@@ -164,3 +173,35 @@ def test_script_without_a_watch_frees_a_lock_only_by_name(incident, target, is_f
         incident.run(f"revoke {target} --max-hold 1s --yes")
 
     assert (incident.status, len(keys_of(incident))) == ((0, 0) if is_freed else (1, 1))
+
+
+def keep_trying(incident, name, session):
+    """Call TryLock every 1.5s. Its key is gone before any read can see it."""
+    incident.job(name, session)
+    incident.cluster.at(incident.cluster.now + 1.5, lambda: keep_trying(incident, name, session))
+
+
+@pytest.mark.parametrize("names", [(A, "/other/b"), (A, "/other/b", "/third/c")])
+@pytest.mark.parametrize("target", [A, "-p /shop/"])
+@pytest.mark.parametrize("is_cycle", [True, False])
+def test_script_is_refused_in_a_cycle_of_trylocks_on_locks_that_it_did_not_scan(
+    incident, names, target, is_cycle
+):
+    sessions = [incident.lock(name) for name in names]
+    for name, session in zip((*names[1:], names[0]), sessions, strict=True):
+        if is_cycle or session != sessions[0]:
+            keep_trying(incident, name, session)
+    incident.cluster.compact()
+
+    incident.run(f"revoke {target} --max-hold 10s --yes")
+
+    assert (f"{A}/{sessions[0]:x}" in keys_of(incident), incident.status) == (is_cycle, is_cycle)
+
+
+def test_scan_does_not_promise_that_a_longer_one_will_prove_a_cycle_of_retries(incident):
+    block_a_retrying_worker(incident, is_mutual=True)
+
+    screen = unwrapped(incident.run("scan /shop/ --window 42s"))
+
+    assert "has also queued for" in screen
+    assert "only for a moment" not in screen
