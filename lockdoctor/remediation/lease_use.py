@@ -52,4 +52,6 @@ async def find_waits_in_cycle(
     cycles = (cycle.sessions for cycle in WaitGraph(locks.values()).find_cycles())
     sessions = next((sessions for sessions in cycles if lease_id in sessions), frozenset())
     awaited = (lock for lock in locks.values() if lock.holder and lock.holder.lease_id in sessions)
-    return frozenset(key.key for lock in awaited for key in lock.waiters if key.lease_id == lease_id)
+    return frozenset(
+        key.key for lock in awaited for key in lock.waiters if key.lease_id == lease_id
+    )

@@ -18,13 +18,15 @@ from lockdoctor.core.report.findings import LockReport
 
 
 def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, SharedSession]]:
-    """Yield the holds to store. A recalled one is stored again, or it would be pruned with its run."""
+    """Yield the holds to store. That includes recalled ones, or they would be pruned."""
     for lock in locks:
         if lock.lock.holder and (fact := first_evidence(lock.verdicts, SharedSession)):
             yield lock.lock.holder.hold, fact
 
 
-def recall_sharing(locks: list[LockReport], shown: Mapping[Hold, SharedSession]) -> list[LockReport]:
+def recall_sharing(
+    locks: list[LockReport], shown: Mapping[Hold, SharedSession]
+) -> list[LockReport]:
     """Add the evidence of shared sessions that earlier runs stored."""
 
     def mark(lock: LockReport) -> LockReport:

@@ -26,7 +26,6 @@ _NO_PROCESS_ID = dict.fromkeys(ProcessId._fields)
 """The columns of a process that is not a local one."""
 
 
-
 def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
     """Store a run's facts, and the processes that it found."""
     if run.facts is not None:
@@ -59,8 +58,6 @@ def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, Sha
     texts = {row["evidence"] for row in rows}
     facts = {text: convert(loads(text), SharedSession) for text in texts}
     return {Hold(row["key"], row["create_revision"]): facts[row["evidence"]] for row in rows}
-
-
 
 
 def load_recent_runs(
