@@ -402,7 +402,8 @@ def test_signal_during_restore_skips_the_remaining_key(
             await writer.put(prefix + b"config", b"value", lease)
         return f"{lease:x}"
 
-    done = operator.revoke(run(write()), *prefix_flags(prefix)[:2], "--window=0", *FORCED)
+    flags = (*prefix_flags(prefix)[:2], "--window=0", "--how=revoke", *FORCED)
+    done = operator.revoke(run(write()), *flags)
     assert done.status == 0
     entry = done.targets[0]["entry"]
     gate = Gate(relay, b"KV/Txn")

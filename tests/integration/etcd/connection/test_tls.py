@@ -79,7 +79,7 @@ def mutual_server(etcd_binary: Path, authority: Authority, directory: Path) -> I
 
 async def connects(endpoint: str, **settings: Any) -> None:
     async with connected(endpoint, **settings) as cluster:
-        assert (await cluster.keys(b"/")).keys == ()
+        assert (await cluster.keys(b"/unused/")).keys == ()
         ids = map(LeaseId, range(1, 300))
         samples = [answer async for answer in cluster.read_leases(ids, with_keys=True)]
         assert sum(isinstance(answer, LeaseNotFound) for answer in samples) == 299
