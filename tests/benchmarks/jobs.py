@@ -148,7 +148,7 @@ WORKS = {
             Job(
                 "revoke a prefix",
                 f"revoke -p /bench/ --dry-run {QUICK} --timeout {TIMEOUT}",
-                "{0:,} unknown",
+                r"{0:,}\s+unknown",
             ),
             Job("serve", f"serve /bench/ --no-history {LONG}", r"lockdoctor_held.* {0}\.0"),
         ],

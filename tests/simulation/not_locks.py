@@ -57,6 +57,8 @@ def observe(service: NotALock, limit_s: float | None, seed: int = 0) -> Said:
         cron.scans_sessions = True
         if limit_s:
             cron.tables[PREFIX] = ConfigTable(PREFIX, Limits(max_hold_s=limit_s))
+        # The guide's install starts the history. With an empty one, the first check is UNKNOWN.
+        person.run(build_request(ScanMode.LIST))
         for at_s, mode in sorted(runs):
             clock.advance(START + at_s - clock.now())
             if mode is ScanMode.SCAN:
