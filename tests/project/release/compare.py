@@ -245,6 +245,7 @@ def _play_scripts(bench: Bench, scene: Scene) -> dict[str, Result]:
 def _play_treat_with_kind(bench: Bench, scene: Scene) -> dict[str, Result]:
     """--treat has no dry run, so this config needs a cluster of its own."""
     with _open_scene(bench, scene) as machine:
+        _store(machine, "list", "/")  # a check that starts the history is UNKNOWN
         return {"check --treat, with a kind": _treat(machine, f'{TREAT}kind = "lock"\n')}
 
 
