@@ -164,7 +164,9 @@ class Story:
             return f"{self.client.prefix}*"
         if prompt.lower().endswith("[y/n] "):
             return "y"
-        return self.name_lock(SIBLING if f"Revoke {self.name_lock(SIBLING)}" in screen else FIRST)
+        sibling = self.name_lock(SIBLING)
+        is_asked = any(f"{verb} {sibling} " in screen for verb in ("Free", "Revoke"))
+        return sibling if is_asked else self.name_lock(FIRST)
 
 
 @contextlib.contextmanager
