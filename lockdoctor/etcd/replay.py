@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import aclosing
+from typing import TypeAlias
 
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchGap
 from lockdoctor.core.interfaces import Clock
@@ -25,10 +26,18 @@ MAX_DATABASE_BYTES = 64_000_000
 """The limits for a replay. A member loads every value of it into memory, and sends it."""
 
 TIMEOUT_S = 5.0
-"""A member replays 1,000 revisions every 100ms (syncWatchers in mvcc/watchable_store.go)."""
+
+SPAN = 990
+"""
+How many revisions each watcher reads, so that one round serves them all.
+
+A member sends a watcher 1,000 revisions every 100ms (syncWatchers in mvcc/watchable_store.go).
+"""
+
+Uses: TypeAlias = set[tuple[LeaseId, Hold]]
 
 
-async def replay_history(connection: Connection, clock: Clock) -> set[tuple[LeaseId, Hold]] | None:
+async def replay_history(connection: Connection, clock: Clock) -> Uses | None:
     """Return every key that was ever written, with its lease; None unless all of them were read."""
     try:
         return await asyncio.wait_for(_replay(connection, clock), TIMEOUT_S)
@@ -37,7 +46,7 @@ async def replay_history(connection: Connection, clock: Clock) -> set[tuple[Leas
         return None
 
 
-async def _replay(connection: Connection, clock: Clock) -> set[tuple[LeaseId, Hold]] | None:
+async def _replay(connection: Connection, clock: Clock) -> Uses | None:
     # The gRPC proxy may show only a namespace, and would pass the replay on to its other clients.
     if await connection.is_grpc_proxy():
         return None
@@ -45,10 +54,23 @@ async def _replay(connection: Connection, clock: Clock) -> set[tuple[LeaseId, Ho
     last = member.message.header.revision
     if not member.has_status or last >= MAX_REVISION or member.message.dbSize >= MAX_DATABASE_BYTES:
         return None
-    uses: set[tuple[LeaseId, Hold]] = set()
+    spans = [
+        asyncio.create_task(_replay_span(connection, clock, first, min(first + SPAN, last)))
+        for first in range(FIRST_REVISION, last + 1, SPAN)
+    ]
+    try:
+        found = await asyncio.gather(*spans)
+    finally:
+        for span in spans:
+            span.cancel()
+    return None if None in found else Uses().union(*filter(None, found))
+
+
+async def _replay_span(connection: Connection, clock: Clock, first: int, last: int) -> Uses | None:
+    uses = Uses()
     # Every revision changes a key, so one that is missing means that the history is not whole.
-    seen = FIRST_REVISION - 1
-    async with aclosing(KeyWatch(connection, clock, b"", FIRST_REVISION).events()) as events:
+    seen = first - 1
+    async with aclosing(KeyWatch(connection, clock, b"", first).events()) as events:
         async for event in events:
             match event:
                 case WatchGap():
@@ -63,8 +85,8 @@ async def _replay(connection: Connection, clock: Clock) -> set[tuple[LeaseId, Ho
             if revision > seen + 1:
                 return None
             seen = revision
-            # A transaction's other events may follow. But a key that it wrote still exists, and the
-            # caller sees that key on its lease.
+            # A transaction's other events may follow. The next span begins with them. After the
+            # last span, a key that it wrote still exists, and the caller sees it on its lease.
             if seen >= last:
                 return uses
     return None

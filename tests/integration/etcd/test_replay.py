@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.etcd import replay
+from tests.benchmarks.writes import leak_locks
 from tests.support.etcd.connections import connected, watchers, writing
 from tests.support.etcd.servers import EtcdServer, GrpcProxy
 from tests.support.eventually import run
@@ -50,6 +51,17 @@ def test_replay_has_each_hold_until_a_compaction(server):
 
     run(compact())
     assert run(count_holds(server.endpoint, lease_id)) is None
+
+
+@pytest.mark.parametrize("span", [1, 2, 3])
+def test_transaction_at_the_end_of_a_span_is_read_whole(server, monkeypatch, span):
+    lease_id = run(lock_twice(server))
+    for prefix in (b"/a/", b"/b/", b"/c/"):
+        leak_locks(server.address, prefix, 5, lease_id)
+    run(lock_twice(server))
+    monkeypatch.setattr(replay, "SPAN", span)
+
+    assert run(count_holds(server.endpoint, lease_id)) == 2 + 3 * 5
 
 
 @pytest.mark.parametrize(
