@@ -75,7 +75,7 @@ async def plan_revocation(
     offered: list[Target] = []
     refused: list[Refusal] = []
     holders = HolderIndex(report, context.recipes)
-    counter, cycles = HoldCounter(context.cluster), RetryCycles(context)
+    counter, cycles = HoldCounter(context.cluster), RetryCycles(context, selection.caller)
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
@@ -149,7 +149,8 @@ async def _plan_candidate(
         fresh = replace(fresh, hold_count=await counter.count_holds(candidate.lease_id))
     # A script refuses a lease with other keys anyway, and one that never had any has not waited.
     is_bare = len(list_attached_keys(lease)) == len(candidate.contenders) and fresh.hold_count != 1
-    for queued in (key.queued for key in candidate.contenders if is_default and is_bare):
+    needs_search = is_bare and (is_default or not selection.is_named_by_user)
+    for queued in (key.queued for key in candidate.contenders if needs_search):
         if queued.is_holder and not fresh.is_retrying_in_cycle:
             is_found = queued.report.is_wait_mutual or await cycles.includes(queued.report)
             fresh = replace(fresh, is_retrying_in_cycle=is_found)

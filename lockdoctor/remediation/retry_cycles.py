@@ -18,6 +18,7 @@ from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import LockId, LockKey
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.wait_graph import FIFO_RECIPES, can_deadlock
+from lockdoctor.core.write_policy.request import Caller
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.remediation.context import RemediationContext, read_queue
 from lockdoctor.scan.keys.lock_chain import MAX_LOCKS
@@ -34,8 +35,9 @@ TIMEOUT_S = 3.0
 class RetryCycles:
     """Follows a lock's waiters to the locks that they hold. It reads each such lock once."""
 
-    def __init__(self, context: RemediationContext) -> None:
+    def __init__(self, context: RemediationContext, caller: Caller) -> None:
         self._context = context
+        self._caller = caller
         self._queued: dict[tuple[QueueId, LeaseId], set[LeaseId]] = {}
 
     async def includes(self, report: LockReport) -> bool:
@@ -44,7 +46,10 @@ class RetryCycles:
         if not can_deadlock(lock):
             return False
         holder = lock.keys[0].lease_id
-        pending = {key.lease_id for key in lock.waiters}.union(report.activity.tried) - {holder}
+        pending = {key.lease_id for key in lock.waiters}.union(report.activity.tried)
+        if self._caller is Caller.TREAT:  # a check does not watch, so it has seen no attempt
+            pending |= await self._list_queued_behind((QueueId(lock.name, lock.recipe), holder))
+        pending.discard(holder)
         seen, room = set(pending), MAX_LOCKS
         while pending and room:
             places = (await self._list_places(pending, lock.name))[:room]

@@ -59,6 +59,11 @@ class Request(Struct, frozen=True, kw_only=True):
         return bool(self.leases or self.keys or self.names)
 
     @property
+    def is_named_by_user(self) -> bool:
+        """Return whether the user named the targets. --treat names each key that it has found."""
+        return self.is_named and self.caller is not Caller.TREAT
+
+    @property
     def has_verdict_flag(self) -> bool:
         """Return whether --verdict was given. It replaces the default, which is `leaked`."""
         return bool(self.verdicts or self.statuses)

@@ -90,7 +90,7 @@ def find_scope(facts: Facts, request: Request) -> Scope:
     """Return how the user chose this target."""
     if facts.key is None:
         return Scope.NAME if facts.lease_id in request.leases else Scope.PREFIX
-    if request.is_named and request.caller is not Caller.TREAT:
+    if request.is_named_by_user:
         return Scope.NAME
     return Scope.WHOLE_PREFIX if request.whole_prefix else Scope.PREFIX
 
@@ -324,9 +324,13 @@ def holder_has_queued(facts: Facts, request: Request) -> Risk:
     The rule is off if the lock is named and --how is given. A replica's session can queue all day,
     and a script must still have a way to free its leak.
     """
-    wait = facts.waits_for
-    is_chosen = request.action is not None and find_scope(facts, request) is Scope.NAME
-    return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt and not is_chosen else None
+    if request.action is not None and find_scope(facts, request) is Scope.NAME:
+        return None
+    if wait := facts.waits_for:
+        return reasons.HolderIsWaiting.of(wait) if wait.is_attempt else None
+    # The planner has found a cycle that the scan did not. Without --how, write.py deals with it.
+    is_in_cycle = facts.is_wait_mutual and request.action is not None
+    return reasons.InCycle(facts.verdict, facts.status) if is_in_cycle else None
 
 
 def waits_unseen(facts: Facts, _: Request) -> Risk:

@@ -30,6 +30,7 @@ from tests.support.factories.remediation import (
     run_remediation_scenario,
 )
 from tests.support.factories.reports import an_intent
+from tests.support.fakes.cluster import PROGRESS_S
 
 MAIL = b"/l/mail"
 
@@ -229,7 +230,8 @@ def test_lease_is_sampled_until_a_renewal_and_then_remediated() -> None:
         done = await treated(fixture, report=report)
 
         assert done.action_count == 1
-        assert fixture.clock.now() - began_at < TTL_S / 3 + 4.0
+        # Reading the lock's recent attempts ends with the watch's first progress.
+        assert fixture.clock.now() - began_at < TTL_S / 3 + 4.0 + PROGRESS_S
         assert 2 < fixture.cluster.lookups - lookups < 10
 
     run_remediation_scenario(scenario)

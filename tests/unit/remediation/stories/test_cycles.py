@@ -181,21 +181,44 @@ def keep_trying(incident, name, session):
     incident.cluster.at(incident.cluster.now + 1.5, lambda: keep_trying(incident, name, session))
 
 
+def try_in_a_ring(incident, names, *, is_closed):
+    """Let each holder keep trying the next lock, the first only if `is_closed`. Return its key."""
+    sessions = [incident.lock(name) for name in names]
+    for name, session in zip((*names[1:], names[0]), sessions, strict=True):
+        if is_closed or session != sessions[0]:
+            keep_trying(incident, name, session)
+    incident.cluster.compact()
+    return f"{names[0]}/{sessions[0]:x}"
+
+
 @pytest.mark.parametrize("names", [(A, "/other/b"), (A, "/other/b", "/third/c")])
-@pytest.mark.parametrize("target", [A, "-p /shop/"])
+@pytest.mark.parametrize("target", [A, "-p /shop/", "-p /shop/ --how release"])
 @pytest.mark.parametrize("is_cycle", [True, False])
 def test_script_is_refused_in_a_cycle_of_trylocks_on_locks_that_it_did_not_scan(
     incident, names, target, is_cycle
 ):
-    sessions = [incident.lock(name) for name in names]
-    for name, session in zip((*names[1:], names[0]), sessions, strict=True):
-        if is_cycle or session != sessions[0]:
-            keep_trying(incident, name, session)
-    incident.cluster.compact()
+    key = try_in_a_ring(incident, names, is_closed=is_cycle)
 
     incident.run(f"revoke {target} --max-hold 10s --yes")
 
-    assert (f"{A}/{sessions[0]:x}" in keys_of(incident), incident.status) == (is_cycle, is_cycle)
+    assert (key in keys_of(incident), incident.status) == (is_cycle, is_cycle)
+
+
+@pytest.mark.parametrize("names", [(A, B), (A, "/other/b", "/third/c")])
+@pytest.mark.parametrize("is_cycle", [True, False])
+def test_treat_frees_no_lock_in_a_cycle_of_trylocks(incident, names, is_cycle):
+    Path("lockdoctor.toml").write_text(
+        '[[prefix]]\nprefix = "/shop/"\nkind = "lock"\nmax_hold = "45s"\n'
+        'treat = "release"\ntreat_min_held = "45s"\ntreat_max_per_run = 2\n'
+    )
+    key = try_in_a_ring(incident, names, is_closed=is_cycle)
+    for _ in range(4):
+        incident.run("check")
+        incident.cluster.clock.advance(50)
+
+    incident.run("check --treat")
+
+    assert (key in keys_of(incident)) is is_cycle
 
 
 def test_scan_does_not_promise_that_a_longer_one_will_prove_a_cycle_of_retries(incident):
