@@ -82,7 +82,8 @@ MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
 )
-JUST_UNBLOCKED = "Its holder was just unblocked, and may be finishing."
+RECENTLY_STUCK = "Its holder was recently stuck behind another lock, and may be finishing."
+"""Not "was unblocked": between two attempts, a holder that still retries has no wait either."""
 MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 FOR_PROGRESS = "for progress, though a job can be quiet."
@@ -293,7 +294,7 @@ def describe_waits(lock: LockReport) -> Iterator[str]:
     if lock.waits_for:
         yield lock.waits_for.sentence()
     if lock.is_in_grace_period:
-        yield JUST_UNBLOCKED
+        yield RECENTLY_STUCK
 
 
 def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
