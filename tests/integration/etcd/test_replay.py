@@ -6,7 +6,7 @@ import pytest
 
 from lockdoctor.etcd import replay
 from tests.benchmarks.writes import leak_locks
-from tests.support.etcd.connections import connected, watchers, writing
+from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer, GrpcProxy
 from tests.support.eventually import run
 
@@ -74,13 +74,13 @@ def test_cluster_past_a_limit_is_not_replayed(server, monkeypatch, limit, value)
     assert run(count_holds(server.endpoint, lease_id)) is None
 
 
-def test_no_watch_is_opened_through_the_grpc_proxy(server):
+def test_no_watch_is_opened_through_the_grpc_proxy(server, monkeypatch):
     lease_id = run(lock_twice(server))
+    # etcd's count of watchers cannot tell: the proxy opens two of its own, soon after it starts.
+    monkeypatch.setattr(replay, "KeyWatch", lambda *_: pytest.fail("a watch was opened"))
 
     with GrpcProxy(server) as proxy:
-        before = watchers(server)
         assert run(count_holds(proxy.address, lease_id)) is None
-        assert watchers(server) == before
 
 
 def test_only_a_role_that_reads_every_key_gets_a_replay(server):
