@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -23,9 +24,16 @@ def lockclient() -> Path:
         pytest.skip(str(error))
 
 
+@pytest.fixture(scope="module")
+def new_etcd(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
+    """An etcd that was never compacted, and has no leases from other test modules."""
+    with EtcdServer(tmp_path_factory.mktemp("new"), binary=etcd_binary) as server:
+        yield server
+
+
 @pytest.fixture
 def go(lockclient: Path, etcd: EtcdServer) -> GoClient:
-    """The Go lock client, connected to the shared etcd."""
+    """The Go lock client, connected to `etcd`."""
     return GoClient(lockclient, etcd.endpoint)
 
 

@@ -8,7 +8,6 @@ import threading
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -30,19 +29,10 @@ TTL_S = 3
 PPROF_ADDRESS = "127.0.0.1:0"
 
 
-@pytest.fixture(scope="module")
-def private_etcd(
-    etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[EtcdServer]:
-    """An etcd without leases from other test modules."""
-    with EtcdServer(tmp_path_factory.mktemp("fresh"), binary=etcd_binary) as server:
-        yield server
-
-
 @pytest.fixture
-def private_go(lockclient: Path, private_etcd: EtcdServer) -> GoClient:
-    """The Go lock client, connected to the private etcd."""
-    return GoClient(lockclient, private_etcd.endpoint)
+def private_go(lockclient: Path, new_etcd: EtcdServer) -> GoClient:
+    """The Go lock client, connected to this module's etcd."""
+    return GoClient(lockclient, new_etcd.endpoint)
 
 
 def address(locker: LockClientProcess) -> str:
@@ -67,7 +57,7 @@ def evidence(result: Scanned, verdict: str, kind: str) -> list[dict[str, Any]]:
 
 @pytest.mark.slow
 def test_findings_name_their_process_and_session_counts_match(
-    private_go: GoClient, private_etcd: EtcdServer, prefix: bytes
+    private_go: GoClient, new_etcd: EtcdServer, prefix: bytes
 ) -> None:
     name = prefix + b"orders"
     with (
@@ -80,9 +70,7 @@ def test_findings_name_their_process_and_session_counts_match(
         requests.wait_for("gave-up", 4)
         before = count_events(requests, "session")
         pprof_flags = [f"--pprof=holder={holder}", f"--pprof=orders-7f={service}"]
-        result = scan(
-            private_etcd.endpoint, prefix, *pprof_flags, f"--metrics={private_etcd.endpoint}"
-        )
+        result = scan(new_etcd.endpoint, prefix, *pprof_flags, f"--metrics={new_etcd.endpoint}")
         after = count_events(requests, "session")
 
         assert result.findings == ["suspected-leak", "leaked-session"]
@@ -108,7 +96,7 @@ def test_findings_name_their_process_and_session_counts_match(
 @pytest.mark.slow
 @pytest.mark.usefixtures("lockclient")  # without Go, it skips
 def test_linter_and_scan_report_the_same_source_line(
-    private_etcd: EtcdServer, prefix: bytes, tmp_path: Path
+    new_etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
     """The program creates a session for each request and never closes it."""
     history = f"--history={tmp_path / 'history'}"
@@ -127,7 +115,7 @@ def test_linter_and_scan_report_the_same_source_line(
                     error.close()
 
     with LockClientProcess(
-        [str(build("story")), private_etcd.endpoint, lock], read=json.loads
+        [str(build("story")), new_etcd.endpoint, lock], read=json.loads
     ) as service:
         pprof_address = address(service)
         orders = threading.Thread(target=order, args=(pprof_address,))
@@ -135,13 +123,13 @@ def test_linter_and_scan_report_the_same_source_line(
         try:
             time.sleep(5)
             result = scan(
-                private_etcd.endpoint,
+                new_etcd.endpoint,
                 prefix,
                 f"--pprof={pprof_address}",
                 f"--source={source}",
                 history,
             )
-            flags = ["--endpoints", private_etcd.endpoint, "--prefix-hex", prefix.hex(), history]
+            flags = ["--endpoints", new_etcd.endpoint, "--prefix-hex", prefix.hex(), history]
             run_in_process(["check", *flags])
         finally:
             ended.set()

@@ -24,8 +24,14 @@ LIMIT = "--max-hold=1s"
 
 
 @pytest.fixture
+def etcd(new_etcd: EtcdServer) -> EtcdServer:
+    """These tests expect the lease to be revoked, which takes a replay of the whole history."""
+    return new_etcd
+
+
+@pytest.fixture
 def operator(etcd: EtcdServer, tmp_path: Path) -> Operator:
-    """An operator who runs commands against the shared etcd."""
+    """An operator who runs commands against `etcd`."""
     return Operator(tmp_path, etcd.endpoint)
 
 

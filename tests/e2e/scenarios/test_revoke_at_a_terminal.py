@@ -25,6 +25,12 @@ pytestmark = [pytest.mark.etcd, pytest.mark.timeout(120)]
 WITHIN_S = 40.0
 
 
+@pytest.fixture
+def etcd(new_etcd: EtcdServer) -> EtcdServer:
+    """These tests expect the lease to be revoked, which takes a replay of the whole history."""
+    return new_etcd
+
+
 def acquire_locks(server: EtcdServer, prefix: bytes, number: int) -> None:
     """Acquire some locks, each with its own lease."""
 
