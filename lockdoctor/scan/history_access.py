@@ -182,7 +182,7 @@ class RunHistory:
         )
 
     def note_flagged(self, report: Report) -> None:
-        """Remember the holds that an interim report flagged, in case they end during the run."""
+        """Remember the holds that an interim report flagged or escalated, for later reports."""
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
         holders = (
             lock.lock.holder
@@ -194,8 +194,11 @@ class RunHistory:
         )
         flagged = prior_runs.flagged.union(holder.hold for holder in holders if holder)
         reported = prior_runs.reported | list_reported_holds(report)
-        if (flagged, reported) != (prior_runs.flagged, prior_runs.reported):
-            self.prior_runs = replace(prior_runs, flagged=flagged, reported=reported)
+        escalated = (lock for lock in report.lock_groups if lock.critical_for)
+        critical_for = {lock.lock.keys[0].hold: lock.critical_for for lock in escalated}
+        noted = replace(prior_runs, flagged=flagged, reported=reported, critical_for=critical_for)
+        if noted != prior_runs:
+            self.prior_runs = noted
 
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next interval of a continuous scan needs to know about this one."""

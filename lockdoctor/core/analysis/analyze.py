@@ -102,6 +102,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
         window_s=data.window_s,
         compared_s=compared_s,
         outside=data.outside_queues,
+        critical_for=data.prior_runs.critical_for if data.policy.is_alerting else None,
     )
     reports = note_awaited_readers(waits.reports, data.awaited_readers)
     reports = unify_foreign_holder_verdicts(reports)

@@ -113,7 +113,7 @@ class PriorFinding(Struct, frozen=True, kw_only=True):
     hold: Hold | None = None
     """For a finding on a lock, the hold that it was about; None if that was not stored."""
     leases: tuple[LeaseId, ...] = ()
-    """The leases of a finding that is not about one lock."""
+    """The leases of a finding that is not about one lock, or else its lock's `critical_for`."""
     since_at: float
     runs: int
     """The number of consecutive runs that reported the finding, including the last run."""
@@ -247,6 +247,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """The current holds that any earlier run showed as leaked, suspect or blocking."""
     reported: frozenset[Hold] = frozenset()
     """The current holds that have reached the point at which `check` warns."""
+    critical_for: Mapping[Hold, tuple[LeaseId, ...]] = {}
+    """For each hold that the last comparable run escalated, its `LockReport.critical_for`."""
     once_leased: frozenset[Hold] = frozenset()
     """The current keys that have no lease, although a run saw a key of that name with a lease."""
     force_released_at: Mapping[LockId, float] = {}

@@ -48,7 +48,7 @@ class FindingSeen(NamedTuple):
     hold: Hold | None = None
     """For a finding on a lock, the hold that it is about."""
     leases: tuple[LeaseId, ...] = ()
-    """The leases of a finding that is not about one lock."""
+    """The leases of a finding that is not about one lock, or else its lock's `critical_for`."""
     is_accepted: bool = False
     """Whether the finding is accepted in lockdoctor.toml."""
     at: float | None = None

@@ -106,6 +106,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """Whether that wait leads back to this session, in a cycle that is too young or times out."""
     cycle: CyclePart | None = None
     """Set if the lock has the verdict DEADLOCK. `waits_for` then names no lock of the cycle."""
+    critical_for: tuple[LeaseId, ...] = ()
+    """The waiting sessions that made the finding CRITICAL, by holding locks that others wanted."""
     is_in_grace_period: bool = False
     """Whether the holder was stuck behind another lock until less than one limit ago."""
     last_cycle_run: int = 0

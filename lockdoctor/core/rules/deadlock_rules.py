@@ -78,6 +78,7 @@ def analyze_waits(
     window_s: float,
     compared_s: float,
     outside: Iterable[TimedQueue] = (),
+    critical_for: Mapping[Hold, Collection[LeaseId]] | None = None,
 ) -> WaitAnalysis:
     """
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
@@ -94,6 +95,7 @@ def analyze_waits(
         compared_s: The time between the first and the last read of the keys.
         outside: The unscanned queues in which holders wait. Their leases were not sampled, so they
             prove no deadlock.
+        critical_for: Each hold's `LockReport.critical_for` in the previous run.
     """
     # Only a lock that has a holder has an age.
     held = [report for report in reports if report.age is not None]
@@ -120,6 +122,10 @@ def analyze_waits(
         if not report.is_blocking or report.age is None:
             return report  # the lock is not in the wait-for graph
         lock_id = report.lock.id
+        # The tree changes with each request of a replica. Without this, a leak would be CRITICAL
+        # only while it is a root, and would page again each time that it became one.
+        if critical_for and (sessions := critical_for.get(report.lock.keys[0].hold)):
+            report = _escalate(report, sessions)
         if lock_id in deadlocks:
             return _add_deadlock(report, deadlocks[lock_id])
         if report.verdict.kind is VerdictKind.LOST_LOCK:
@@ -128,7 +134,7 @@ def analyze_waits(
         if lock_id in tree.waits:
             return _adjust_blocked(report, analyzer.waits.describe(tree.waits[lock_id][0]))
         if lock_id in roots:
-            report = _adjust_root(report, _describe_blocked(tree, [lock_id]))
+            report = _adjust_root(report, tree)
         if lock_id in queued_for:
             return _note_wait(report, queued_for[lock_id])
         return report
@@ -341,19 +347,26 @@ def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
     return replace(report, verdicts=(deadlock.verdict, *own), waits_for=None, cycle=deadlock.part)
 
 
-def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> LockReport:
-    """
-    Adjust the finding on a lock that blocks other locks.
-
-    The finding gets evidence of what the lock blocks, and becomes CRITICAL if it is proven or
-    likely.
-    """
-    first, *others = report.verdicts
-    if not first.is_finding:
+def _adjust_root(report: LockReport, tree: BlockingTree) -> LockReport:
+    """Escalate the finding on a lock that blocks other locks, and add what it blocks."""
+    if not report.verdict.is_finding:
         return report
-    if first.confidence in {Confidence.PROVEN, Confidence.LIKELY}:
-        first = replace(first, severity=Severity.CRITICAL)
-    return replace(report, verdicts=(first.with_evidence(*blocked_evidence), *others))
+    holders = (tree.locks[child].keys[0] for child in tree.children[report.lock.id])
+    report = _escalate(report, {*report.critical_for, *(key.lease_id for key in holders)})
+    first, *others = report.verdicts
+    blocked = _describe_blocked(tree, [report.lock.id])
+    return replace(report, verdicts=(first.with_evidence(*blocked), *others))
+
+
+def _escalate(report: LockReport, sessions: Collection[LeaseId]) -> LockReport:
+    """Make a proven or likely finding CRITICAL if any of these sessions waits for its lock."""
+    first, *others = report.verdicts
+    waiting = sorted({key.lease_id for key in report.lock.waiters}.intersection(sessions))
+    is_sure = first.confidence in {Confidence.PROVEN, Confidence.LIKELY}
+    if not (waiting and first.is_finding and is_sure) or first.kind is VerdictKind.LOST_LOCK:
+        return report
+    first = replace(first, severity=Severity.CRITICAL)
+    return replace(report, verdicts=(first, *others), critical_for=tuple(waiting))
 
 
 def _adjust_blocked(report: LockReport, wait: HolderWaits) -> LockReport:

@@ -155,6 +155,7 @@ def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
         pending=in_memory.pending or stored.pending,
         flagged=stored.flagged | in_memory.flagged,
         reported=stored.reported | in_memory.reported,
+        critical_for={**stored.critical_for, **in_memory.critical_for},
         once_leased=stored.once_leased | in_memory.once_leased,
         blocking_since={**in_memory.blocking_since, **stored.blocking_since},
         ownerships=tuple(merge_ownerships(in_memory.ownerships, stored.ownerships).values()),

@@ -48,8 +48,9 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     ):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
+    hold, is_in_cycle = next(holds, None), bool(report.cycle)
     return FindingSeen(
-        verdict.kind, verdict.lock, next(holds, None), is_in_cycle=bool(report.cycle)
+        verdict.kind, verdict.lock, hold, report.critical_for, is_in_cycle=is_in_cycle
     )
 
 
