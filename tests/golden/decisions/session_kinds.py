@@ -6,7 +6,9 @@ from functools import partial
 
 from tests.golden.decisions.scenes import (
     ACCEPT,
+    HOUR_S,
     OVER,
+    OWN_LIMIT,
     SCENES,
     Scene,
     deadlock,
@@ -65,3 +67,34 @@ def young_deadlock(clients):
 def accepted_leak_in_cycle(clients):
     """The config accepts that A has leaked /l/job. A and B wait for each other."""
     deadlock(clients)
+
+
+def retry_with_pauses(clients):
+    """Let A and B try each other's lock for 0.2s of every 2s, once a command has connected."""
+    sessions = clients.lock("/l/job"), clients.lock("/l/mail")
+    for name, session in zip(("/l/mail", "/l/job"), sessions, strict=True):
+        retry = partial(clients.repeat, 2, partial(clients.try_lock, name, session, 0.2))
+        clients.cluster.at(clients.cluster.now + 3.4, retry)
+    return sessions
+
+
+@session_kind(OVER)
+def retries_with_pauses(clients):
+    """A holds /l/job and B holds /l/mail, past their limits. They pause between two attempts."""
+    retry_with_pauses(clients)
+
+
+@session_kind(OVER)
+def retries_on_registered_sessions(clients):
+    """A and B retry each other's locks with pauses. Each session also has a registration."""
+    for session in retry_with_pauses(clients):
+        clients.put(f"/services/web-{clients.letters[session]}", "10.0.0.7:80", session)
+
+
+@session_kind(OVER + OWN_LIMIT.format("/l/mail"))
+def leak_after_old_attempts(clients):
+    """A has leaked /l/job, and B runs /l/mail. Each tried the other's lock once, an hour ago."""
+    first, second = clients.lock("/l/job"), clients.lock("/l/mail")
+    clients.try_lock("/l/mail", first, 1)
+    clients.try_lock("/l/job", second, 1)
+    clients.cluster.clock.advance(HOUR_S)

@@ -92,6 +92,8 @@ SCRIPTS = (
         for how in HOWS
     ),
     *((f"revoke -p PREFIX --whole-prefix{how}", "--yes") for how in HOWS),
+    ("revoke -p PREFIX --whole-prefix --force --how release", "--yes"),
+    ("revoke NAME --force --include-outside-keys", "--yes"),
     *((f"revoke {targets}", "--plan") for targets in ("NAME", "NAME --how revoke", "-p PREFIX")),
     *(("check", f"--treat {how}") for how in ("revoke", "release")),
 )
