@@ -333,9 +333,12 @@ def _describe_impact(
 
 def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -> str:
     """Return one sentence on the probable cause of a session leak."""
-    if leak.locks:  # the locks on which some of the leaked sessions gave up waiting
-        locks = join_names([brief_name(lock) for lock in leak.locks])
-        return f"Waiters on {locks} give up without closing their sessions."
+    # Some of the sessions gave up on `leak.locks`. They outlive the hold that they waited behind.
+    stuck = {it.lock.name for it in report.lock_groups if it.is_blocking and not it.is_released}
+    if names := [brief_name(lock) for lock in leak.locks if lock in stuck]:
+        return f"Waiters on {join_names(names)} give up without closing their sessions."
+    if leak.locks:
+        return "Waiters that gave up left their sessions open."
     if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:

@@ -274,14 +274,8 @@ def keepalive_process_lines(
     Args:
         is_leak: Whether the leases are a finding. If so, a process is named even for fewer leases.
     """
-    keyless = (
-        {session.trace.lease_id for session in report.sessions} if has_searched(report) else set()
-    )
-    # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
-    # so that the number agrees with the rest of the report.
-    counted, noun = (
-        (set(leases), "lease") if keyless.isdisjoint(leases) else (keyless, "keyless lease")
-    )
+    keyless = _widen_to_keyless(report, leases)
+    counted, noun = (keyless, "keyless lease") if keyless else (set(leases), "lease")
     lines = []
     for client in sorted(merge_clients(report), key=lambda client: -len(counted & client.leases)):
         kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
@@ -306,6 +300,23 @@ def keepalive_process_lines(
     if more := len(lines[MAX_LISTED:]):
         lines[MAX_LISTED:] = [HolderLine(HOLDER, count(more, "more process", "more processes"))]
     return lines
+
+
+def _widen_to_keyless(report: Report, leases: Collection[LeaseId]) -> set[LeaseId]:
+    """Return all keyless leases if processes were searched and one of `leases` is among them."""
+    # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
+    # so that the number agrees with the rest of the report.
+    keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
+    return set() if keyless.isdisjoint(leases) else keyless
+
+
+def list_leaking_pids(report: Report, leases: Collection[LeaseId]) -> list[int]:
+    """Return the local processes behind a session leak, those with the most sessions first."""
+    keyless = _widen_to_keyless(report, leases)
+    processes = (client.local for client in merge_clients(report) if client.local)
+    kept = {it.pid: len(it.leases & keyless) for it in processes if it.leases.intersection(leases)}
+    # One or two keyless leases may be a healthy replica's own sessions, between two holds.
+    return sorted((pid for pid in kept if kept[pid] >= MIN_KEYLESS_LEASES), key=lambda p: -kept[p])
 
 
 def _count_lines(finding: Finding) -> list[HolderLine]:

@@ -88,12 +88,26 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         if are_keyless_leases_growing(report) and not keepalive_process_lines(
             report, keyless, is_leak=False
         ):
-            steps += filter(None, [find_process(None, report)])
+            steps.append(find_process(report))
     steps = _shorten(steps)
     if has_several and (in_cycles := [lock for block in blocks for lock in block.cycle_locks]):
         own = list_cycle_steps(in_cycles, report)
         steps = _merge_steps(own, steps) if blocks[0].cycle_locks else _merge_steps(steps, own)
-    return add_tracing_steps(steps, report, blocks, partial(rescan_command, report))
+    return add_tracing_steps(
+        _add_session_steps(steps, blocks), report, blocks, partial(rescan_command, report)
+    )
+
+
+def _add_session_steps(steps: Sequence[Step], blocks: Sequence[Block]) -> list[Step]:
+    """Add a session leak's steps. They come last, since it goes on until its lock is freed."""
+    added: dict[str, Step] = {}
+    for block in _select([it for it in blocks if not it.finding.lock], Situation.SESSION_LEAK):
+        for step in [step for step in block.steps if step.command] or block.steps:
+            # After a lock's steps, "Find the process" would mean the lock's holder.
+            label = "Trace the sessions" if step.purpose is Purpose.OTHER else step.label
+            added[step.command or step.text] = step._replace(label=label)
+    known = {step.command or step.text for step in steps}
+    return [*steps, *(step for content, step in added.items() if content not in known)]
 
 
 def _shorten(steps: Sequence[Step]) -> list[Step]:

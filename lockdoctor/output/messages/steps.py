@@ -31,7 +31,7 @@ from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lo
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.candidates import find_missing_privilege, has_only_old_replies
-from lockdoctor.output.messages.clients import HolderLine, collect_evidence
+from lockdoctor.output.messages.clients import MAX_LISTED, HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, find_code_list
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
@@ -39,7 +39,7 @@ from lockdoctor.output.messages.findings import (
     find_leaking_lease,
     underlying_leak,
 )
-from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
+from lockdoctor.output.messages.holder import is_holder_known, list_leaking_pids, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
     ask_about_each,
@@ -112,7 +112,10 @@ class Step(NamedTuple):
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
     """Return up to four steps for a finding."""
-    steps = (build(underlying_leak(finding), report) for build in _STEPS[classify_finding(finding)])
+    situation = classify_finding(finding)
+    steps = [build(underlying_leak(finding), report) for build in _STEPS[situation]]
+    if situation is Situation.SESSION_LEAK:
+        steps[:0] = _list_session_steps(finding, report)
     return [step for step in steps if step and is_short(step)]
 
 
@@ -204,16 +207,35 @@ def find_code(build: Callable[[Flags], str], report: Report, where: str = "in it
     return Step("Find the code", command, "" if is_here else where, purpose=Purpose.FIND_CODE)
 
 
-def find_process(finding: Finding | None, report: Report) -> Step | None:
+def find_process(report: Report) -> Step:
     """Suggest how to find the process that keeps keyless leases alive."""
-    label = "Find the process"
-    if finding and is_holder_known(finding, report):
-        return None
+    label, user_flags = "Find the process", report.user_flags
     if privilege := find_missing_privilege(report):
         return _search_again(privilege, lambda flags: rescan_command(report, flags), report)
     if report.local_processes is not None:
-        return Step(label, f"{report.user_flags.program} help processes")
-    return Step(label, rescan_command(report, {"--local": True}), ON_EACH_HOST)
+        return Step(label, f"{user_flags.program} help processes")
+    is_here = user_flags.is_in_project and not user_flags.is_portable
+    flags: Flags = {"--local": True, "--source": "." if is_here else None}
+    return Step(label, rescan_command(report, flags), ON_EACH_HOST)
+
+
+def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
+    """
+    Return the steps that end a session leak: one for each process, or else the search for them.
+
+    Keyless leases belong to no prefix. Without --pid, `revoke` could end another service's idle
+    session, so no step suggests that.
+    """
+    user_flags, prefixes = report.user_flags.for_several_locks(), list_repeated_prefixes(report)
+    note = "on the scanned host, as root" if user_flags.is_portable else "here, as root"
+    steps = []
+    for pid in list_leaking_pids(report, finding.verdict.leases)[:MAX_LISTED]:
+        flags: Flags = {"--sessions": True, "--pid": pid}
+        command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
+        steps.append(Step("If they are not a pool", command, note, purpose=Purpose.REVOKE))
+    # A dump or a capture names the process too, but `revoke` needs its PID.
+    is_found = report.local_processes is not None and is_holder_known(finding, report)
+    return steps or ([] if is_found else [find_process(report)])
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:
@@ -478,7 +500,7 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.KNOWN_LEAK: (*_LEAK_STEPS, _give_own_limit),
     Situation.POSSIBLE_LEAK: (*_LEAK_STEPS, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),
-    Situation.SESSION_LEAK: (find_process, _close_sessions),
+    Situation.SESSION_LEAK: (_close_sessions,),
     Situation.OTHER: (advice_step, release_step, inspect_step),
 }
 """The steps for each situation, in order. A step that does not apply returns None."""

@@ -33,8 +33,8 @@ from lockdoctor.output.messages.situations import (
 )
 from lockdoctor.output.messages.steps import (
     INSPECT,
-    ON_EACH_HOST,
     Step,
+    find_process,
     healthy_step,
     rescan_command,
     unknown_key_step,
@@ -114,7 +114,8 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(Step("Get a step for each lock", rescan_command(block.report)))]
     steps = _list_steps(block, check)
     if is_brief:
-        return block_lines(block, _keep_through_revokes(steps))
+        is_sessions = block.situation is Situation.SESSION_LEAK  # finding the process is its cure
+        return block_lines(block, steps[:1] if is_sessions else _keep_through_revokes(steps))
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
@@ -192,8 +193,7 @@ def _describe_restart_cost(block: Block, check: CheckResult) -> str:
 
 
 def _advise_without_verdict(change: Change, check: CheckResult) -> list[Step]:
-    command = rescan_command(check.report, {"--local": True})
-    steps = [Step("Find the process", command, ON_EACH_HOST)]
+    steps = [find_process(check.report)]
     if change.notification.subject == SESSIONS_SUBJECT:
         steps.append(
             Step("If they are a pool", text="raise pile_up at the top of lockdoctor.toml.")

@@ -82,7 +82,9 @@ def test_steps_are_the_same_beside_another_services_session_leak(program):
     beside = sampled(together(program, incidents.per_request_leak), b"/leader/")
 
     assert any(verdict.is_finding for verdict in beside.session_verdicts)
-    assert next_steps(beside) == next_steps(alone)
+    *for_lock, for_sessions = next_steps(beside)
+    assert for_lock == next_steps(alone)
+    assert for_sessions.command == "lockdoctor scan /leader/ --local"
     assert offers_a_leader(beside)
     (leak,) = (finding for finding in beside.located_findings if finding.lock is None)
     assert "Nothing ties them to /leader/" in finding_text(leak, beside)
@@ -104,7 +106,7 @@ def test_healthy_lock_stays_ok_beside_another_services_session_leak():
 def test_lock_that_leaks_its_own_sessions_is_not_offered_as_a_leader():
     report = sampled(incidents.per_request_leak)
 
-    assert labels(report) == ["Find the holder", "Free the lock"]
+    assert labels(report) == ["Find the holder", "Free the lock", "Trace the sessions"]
     assert next_steps(report)[1].note == "the next holder may leak too"
     assert not offers_a_leader(report)
 

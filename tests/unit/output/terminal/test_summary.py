@@ -80,7 +80,10 @@ def test_commands_are_never_wrapped(name, width):
     lines = render(report, width)
 
     in_cycles = 2 * sum(map(len, report.cycles.values()))  # each has a command per diagnosis
-    assert len(commands(report)) - in_cycles <= (4 if report.flagged_locks[1:] else 3)
+    for_sessions = bool(report.session_verdicts and report.flagged_locks)
+    assert len(commands(report)) - in_cycles - for_sessions <= (
+        4 if report.flagged_locks[1:] else 3
+    )
     for command in commands(report):
         assert any(command in line for line in lines)
 

@@ -1,0 +1,107 @@
+"""A session leak always has a step, and none of them ends a session of another process."""
+
+from functools import partial
+from itertools import islice
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.output.messages.next_steps import next_steps
+from tests.golden.approved import incidents
+from tests.golden.approved.incidents import sampled, take
+from tests.support.commands.incident import unwrapped
+from tests.support.factories.processes import a_process, goroutine_counts
+
+BLAME = "Waiters on /jobs/orders give up"
+
+
+def leak_beside(other_locks):
+    def play(cluster):
+        incidents.per_request_leak(cluster)
+        for name in other_locks:
+            take(cluster, name)
+
+    return sampled(play)
+
+
+def searched(report, **lease_counts):
+    """Return the report after --local, which found that pid 1, 2, ... keep so many sessions."""
+    (leak,) = report.session_verdicts
+    keyless = tuple(session.trace.lease_id for session in report.sessions)
+    leases = iter(keyless)
+    processes = (
+        LocalProcess(pid=pid, program=name, user="app", leases=frozenset(islice(leases, kept)))
+        for pid, (name, kept) in enumerate(lease_counts.items(), 1)
+    )
+    report = replace(report, session_verdicts=(replace(leak, leases=keyless),))
+    return replace(report, local_processes=tuple(processes))
+
+
+def commands(report):
+    return [step.command for step in next_steps(report)]
+
+
+@pytest.mark.parametrize("other_locks", [[], [b"/my-lock-b", b"/my-lock/a/b", b"/my-lock/c"]])
+def test_unknown_process_is_searched_for_once_whatever_else_is_reported(other_locks):
+    steps = commands(leak_beside(other_locks))
+
+    assert steps.count("lockdoctor scan /my-lock/ --local") == 1
+    assert not any("--sessions" in step for step in steps)
+
+
+def test_each_process_with_three_sessions_has_a_step_and_one_with_two_has_none():
+    report = searched(leak_beside([]), replica=2, orders=3, billing=5)
+
+    assert [step for step in commands(report) if "--sessions" in step] == [
+        "lockdoctor revoke --prefix /my-lock/ --sessions --pid 3",
+        "lockdoctor revoke --prefix /my-lock/ --sessions --pid 2",
+    ]
+
+
+def test_process_that_only_a_dump_names_is_searched_for_its_pid():
+    report = leak_beside([])
+    dump = a_process(counts=goroutine_counts(argument_values=report.session_verdicts[0].leases))
+
+    assert "lockdoctor scan /my-lock/ --local" in commands(replace(report, processes=(dump,)))
+
+
+def leak_requests(incident, seconds):
+    """Leak /jobs/orders, and the session of one request each second."""
+    cluster = incident.cluster
+    incident.lock("/jobs/orders")
+
+    def request():
+        lease = incident.lock("/jobs/orders")
+        cluster.at(cluster.now + 5, partial(incident.unlock, "/jobs/orders", lease))
+
+    for second in range(1, seconds):
+        cluster.at(cluster.now + second, request)
+
+
+def test_sessions_keep_their_step_after_the_lock_is_freed_and_it_is_not_blamed(incident):
+    leak_requests(incident, seconds=20)
+    before = incident.run("scan /jobs/")
+    incident.cluster.clock.advance(20)
+    incident.run("revoke /jobs/orders", typed="/jobs/orders\n")
+
+    after = incident.run("scan /jobs/")
+
+    assert BLAME in unwrapped(before)
+    assert "session leak" in after
+    assert "lockdoctor scan /jobs/ --local" in after
+    assert BLAME not in unwrapped(after)
+
+
+def test_mail_with_many_findings_has_a_step_for_the_sessions(incident):
+    for name in "abcdef":
+        incident.lock(f"/jobs/{name}")
+        incident.lock(f"/jobs/{name}")
+    for _ in range(50):
+        incident.cluster.session(15)
+    incident.run("check /jobs/ --changes --max-hold 1m")
+    incident.cluster.clock.advance(300)
+
+    mail = incident.run("check /jobs/ --changes --max-hold 1m")
+
+    assert "Find the process" in mail.partition("session leak")[2]
