@@ -133,7 +133,7 @@ class LockContextBuilder:
     def _gather(
         self, lock: Lock, short_holds: ShortHolds | None, *, is_released: bool
     ) -> LockContext:
-        thresholds = self._resolve_thresholds(lock)
+        policy, thresholds = self.data.policy, self._resolve_thresholds(lock)
         lease = self._build_lease_context(lock, thresholds)
         hold = self._build_hold_context(lock, lease.trace, is_released=is_released)
         return LockContext(
@@ -144,8 +144,11 @@ class LockContextBuilder:
             queue=self._build_queue_context(lock, hold),
             history=self._build_history_context(lock, hold),
             progress=self._build_progress_context(thresholds),
-            limit_source=find_limit_source(self.data.policy, self.data.policy.name_for_hold(lock)),
-            has_own_limit=self.data.policy.has_own_limit(lock.name),
+            limit_source=find_limit_source(policy, policy.name_for_hold(lock)),
+            has_own_limit=policy.has_own_limit(lock.name),
+            # `revoke` reads more about the holder of a finding, so there the hold stays one.
+            has_named_limit=not policy.longer_limit_wins
+            and policy.settings_for(lock.name).has_named_limit,
             short_holds=short_holds,
         )
 

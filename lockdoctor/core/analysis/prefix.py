@@ -195,5 +195,6 @@ class PrefixAnalyzer:
             blocking_for_s=context.queue.blocking_for_s,
             gave_up_earlier=context.queue.gave_up_earlier,
             max_hold_s=context.thresholds.configured_limit_s,
+            is_running_job=context.is_running_job,
             is_released=is_released,
         )

@@ -265,6 +265,13 @@ class LockSettings(NamedTuple):
         return False
 
     @property
+    def has_named_limit(self) -> bool:
+        """Whether the limit in effect is the `max_hold` of a [[lock]] with the exact name."""
+        named = (table.limits for table in self.lock_tables if table.scope is Scope.NAME)
+        limit_s = self.thresholds.max_hold_s
+        return limit_s is not None and any(it.get("max_hold_s") == limit_s for it in named)
+
+    @property
     def is_declared_job(self) -> bool:
         """Whether a [[lock]] table sets `max_hold`, which implies that the lock is not a leader."""
         return any("max_hold_s" in table.limits for table in self.lock_tables)

@@ -114,6 +114,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """For a leak that earlier runs reported, its `PriorFinding.last_cycle_run`."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
+    is_running_job: bool = False
+    """Whether that limit is from a [[lock]] with the exact name, and not proven to be exceeded."""
     is_released: bool = False
     """The lock was held during the run and has no keys now."""
     family_releases: int = 0

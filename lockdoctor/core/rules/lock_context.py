@@ -195,6 +195,8 @@ class LockContext(NamedTuple):
     """Where the hold limit comes from; None if there is none."""
     has_own_limit: bool = False
     """Whether the limit was set for this specific lock, rather than for a whole prefix."""
+    has_named_limit: bool = False
+    """Whether the limit is the `max_hold` of a [[lock]] with the lock's exact name."""
     short_holds: ShortHolds | None = None
     """The short holds of this lock or of similar keys; None if there are none."""
 
@@ -202,6 +204,16 @@ class LockContext(NamedTuple):
     def held_at_least_s(self) -> float:
         """The proven minimum age of the hold; 0 if there is no holder."""
         return self.hold.age.at_least_s if self.hold.age else 0.0
+
+    @property
+    def is_running_job(self) -> bool:
+        """Whether the lock is declared as a job by name, and is not proven over its limit."""
+        return self.has_named_limit and self.held_at_least_s < self.thresholds.limit_s
+
+    @property
+    def warns_early(self) -> bool:
+        """Whether a hold in doubt is a finding now, rather than when `check` would warn."""
+        return not (self.thresholds.is_alerting or self.is_running_job)
 
     @property
     def is_blocking(self) -> bool:

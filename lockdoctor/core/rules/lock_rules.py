@@ -366,7 +366,7 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
     expiry = _find_slow_expiry(context, state)
     # For `check` and `serve`, a slow expiry is not enough: they warn after the usual 10 minutes. An
     # ordinary restart also leaves a holder without keepalives, and must not trigger an alert.
-    if not (causes or is_waiting_long or (expiry and not context.thresholds.is_alerting)):
+    if not (causes or is_waiting_long or (expiry and context.warns_early)):
         return None
     remedy = Advice.WAIT_OR_REVOKE if countdown or expiry else Advice.ASK_HOLDER
     return context.build_verdict(

@@ -97,7 +97,7 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
 
     The verdict is the same in every command; only its severity differs. A user who runs `scan`
     wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
-    jobs in progress.
+    jobs in progress. So does `scan` for a job that a [[lock]] declares by name.
 
     If a limit is configured, there are two cases:
 
@@ -121,7 +121,7 @@ def classify_suspect(context: LockContext) -> Verdict | None:
     if detect_long_blocking(context):
         # detect_blocked_queue reports this hold in every command, so do not warn twice.
         return _build_leak_verdict(context, [], Severity.OK)
-    if is_old_suspect(context) or not thresholds.is_alerting:
+    if is_old_suspect(context) or context.warns_early:
         return _build_leak_verdict(context, evidence, Severity.WARNING)
     # The hold is too young for an alert. Report the age at which it will warn, unless warnings are
     # turned off (infinity) or the lease will be about to expire by then.

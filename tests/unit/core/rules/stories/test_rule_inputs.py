@@ -21,7 +21,7 @@ SAFE_FIELDS = {
     *("lock", "hold", "lease", "queue", "history", "progress", "holder", "trace"),
     # In the grouping keys, and fixed for as long as the key and the settings are.
     *("recipe", "layout", "kind", "basis", "has_fixed_kind", "has_queue", "queue_is_whole"),
-    *("seniority", "thresholds", "limit_source"),
+    *("seniority", "thresholds", "limit_source", "has_named_limit"),
     "unconfirmed",  # in the grouping keys
     # The same for a whole run.
     *("was_cut_short", "unconfirmed_s", "is_densely_sampled"),
