@@ -42,7 +42,13 @@ from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.cluster_map import Instance, build_cluster_map
 from lockdoctor.core.report.duplicate_candidates import find_repeated_values
-from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_locks, rank_lock
+from lockdoctor.core.report.findings import (
+    CachedLocks,
+    LockReport,
+    SessionWaits,
+    expand_locks,
+    rank_lock,
+)
 from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unapplied_kinds
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import (
@@ -61,6 +67,7 @@ class _LockAnalysis(NamedTuple):
 
     reports: list[LockReport]
     blocking: list[BlockedLock]
+    session_waits: SessionWaits
     blocked_holds: dict[Hold, BlockedHold]
     notes: list[CycleNote]
     group_verdicts: list[Verdict]
@@ -116,6 +123,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     return _LockAnalysis(
         reports=list(add_missing_leaders(reports, data, periods)),
         blocking=waits.blocking,
+        session_waits=waits.session_waits,
         blocked_holds=blocked_holds,
         notes=waits.notes,
         group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
@@ -154,6 +162,7 @@ def _build_report(
         prefixes=tuple(prefix.prefix for prefix in data.prefixes),
         lock_groups=tuple(map(recurring.add_durations, locks.reports)),
         blocking=tuple(locks.blocking),
+        session_waits=locks.session_waits,
         group_verdicts=tuple(map(recurring.add_duration, locks.group_verdicts)),
         cached=tuple(_summarize_skipped_locks(data)),
         lease_count=len(data.sessions.listed) if data.sessions.was_listed else None,

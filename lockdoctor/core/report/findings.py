@@ -69,6 +69,14 @@ class CyclePart(Struct, frozen=True, kw_only=True):
         return next(iter(self.locks))
 
 
+class SessionWaits(Struct, frozen=True):
+    """The locks that sessions have queued for, even with waits that time out. Only for display."""
+
+    queued_for: Mapping[LeaseId, Sequence[bytes]] = {}
+    retry_cycles: Sequence[Sequence[bytes]] = ()
+    """The sorted names of the locks in each cycle of such waits."""
+
+
 class LockReport(Struct, frozen=True, kw_only=True):
     """The verdicts and measurements for one lock, and for any locks that are equivalent to it."""
 

@@ -18,6 +18,7 @@ from lockdoctor.core.report.findings import (
     Finding,
     LockReport,
     SessionReport,
+    SessionWaits,
     count_covered_locks,
     expand_in_order,
     sort_findings,
@@ -118,6 +119,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The keyless leases that are kept alive, grouped by origin; largest group first."""
     blocking: tuple[BlockedLock, ...] = ()
     """The blocking tree, flattened: each root, then the locks that are blocked behind it."""
+    session_waits: SessionWaits = SessionWaits()
     cached: tuple[CachedLocks, ...] = ()
     """The locks that were skipped because their verdicts cannot have changed."""
     instances: tuple[Instance, ...] = ()

@@ -35,7 +35,7 @@ from lockdoctor.core.model.verdict import (
 )
 from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.report.duplicate_candidates import mark_repeated_value
-from lockdoctor.core.report.findings import CyclePart, LockReport
+from lockdoctor.core.report.findings import CyclePart, LockReport, SessionWaits
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.rules.holder_waits import Blockers, TimedQueue, Waits
 from lockdoctor.core.rules.wait_graph import (
@@ -61,6 +61,7 @@ class WaitAnalysis(NamedTuple):
     blocking: list[BlockedLock]
     notes: list[CycleNote]
     blockers: Blockers
+    session_waits: SessionWaits
 
 
 def compute_min_wait_age_s(window_s: float, policy: Policy) -> float:
@@ -139,10 +140,21 @@ def analyze_waits(
             return _note_wait(report, queued_for[lock_id])
         return report
 
-    tried, mutual = recent.waits.map_tried_locks(), recent.waits.find_mutual_waiters()
+    tried, cycles = recent.waits.map_tried_locks(), list(recent.waits.find_mutual_waits())
+    mutual = {session for sessions, _ in cycles for session in sessions}
     adjusted = [_add_attempts(adjust(report), tried, mutual) for report in reports]
+    # A cycle of standing waits has its own verdict or note.
+    explained = {lock.name for lock in deadlocks}.union(*(note.locks for note in notes))
+    retries = (names for group, names in cycles if len(group) > 1 and explained.isdisjoint(names))
+    session_waits = SessionWaits(
+        queued_for={
+            session: [lock.name for lock in locks]
+            for session, locks in recent.waits.map_queued_locks().items()
+        },
+        retry_cycles=tuple(sorted(map(sorted, retries))),
+    )
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
-    return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers())
+    return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers(), session_waits)
 
 
 def _add_attempts(

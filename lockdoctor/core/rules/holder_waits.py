@@ -90,13 +90,22 @@ class Waits:
                     tried[session] = attempt
         return tried
 
-    def find_mutual_waiters(self) -> set[LeaseId]:
-        """Return the sessions whose waits or attempts lead back to one of their own holds."""
-        holders_ahead: dict[LeaseId, list[LeaseId]] = {}
+    def map_queued_locks(self) -> dict[LeaseId, list[Lock]]:
+        """Map each session to the locks where it has queued behind a stuck hold, or for long."""
+        queued: dict[LeaseId, dict[LockId, Lock]] = {}
         for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
             for session in sessions:
-                holders_ahead.setdefault(session, []).append(lock.keys[0].lease_id)
-        return set[LeaseId]().union(*find_strong_components(holders_ahead))
+                queued.setdefault(session, {})[lock.id] = lock
+        return {session: list(locks.values()) for session, locks in queued.items()}
+
+    def find_mutual_waits(self) -> Iterator[tuple[set[LeaseId], set[bytes]]]:
+        """Yield each group of sessions whose waits or attempts form a cycle, and its locks."""
+        queued = self.map_queued_locks()
+        ahead = {it: [lock.keys[0].lease_id for lock in locks] for it, locks in queued.items()}
+        for sessions in map(set, find_strong_components(ahead)):
+            # A session's other locks are not in the cycle, because none of its members wants them.
+            awaited = (lock for session in sessions for lock in queued[session])
+            yield sessions, {lock.name for lock in awaited if lock.keys[0].lease_id in sessions}
 
     def find_blockers(self) -> Blockers:
         """Return the sessions that are behind a stuck hold, or have waited for long."""

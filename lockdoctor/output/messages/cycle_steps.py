@@ -69,9 +69,9 @@ def _offer(label: str, command: str) -> Step:
 def _list_commands(
     locks: Iterable[LockReport], report: Report, action: Action
 ) -> Iterator[tuple[LockReport, str]]:
-    """Yield each lock that `revoke` would accept, with its command for this write."""
+    """Yield each lock that `revoke` would accept, but no declared job, with its command."""
     user_flags = report.user_flags
-    for lock in locks:
+    for lock in (lock for lock in locks if not lock.is_running_job):
         release = commands.prepare_release(lock, user_flags, notes=report.notes)
         if release and (command := commands.release_command([release], user_flags, action)):
             yield lock, command

@@ -82,8 +82,8 @@ MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
 )
-RECENTLY_STUCK = "Its holder was recently stuck behind another lock, and may be finishing."
-"""Not "was unblocked": between two attempts, a holder that still retries has no wait either."""
+RECENTLY_WAITED = "Its session recently waited for another lock."
+"""No more than that: the wait may have been an unrelated request's, or may be retried."""
 MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 FOR_PROGRESS = "for progress, though a job can be quiet."
@@ -203,10 +203,10 @@ def _cycle_headline(lock: LockReport, part: CyclePart, reason: str, report: Repo
     if jobs:
         subject = "they are" if names[1:] else "it is"
         reason = f"{subject} in a cycle of waits with {count(len(jobs), 'declared job')}"
-    return Headline(_name_cycle(names), "may be deadlocked", reason)
+    return Headline(name_cycle(names), "may be deadlocked", reason)
 
 
-def _name_cycle(locks: Collection[bytes]) -> str:
+def name_cycle(locks: Collection[bytes]) -> str:
     """Name a cycle's locks: "/a, /b and /c", or "/a, /b and 40 more"."""
     *leading, last = names = [brief_name(name) for name in islice(locks, MAX_ROWS)]
     if len(locks) > MAX_ROWS or not leading:
@@ -290,11 +290,11 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
 
 
 def describe_waits(lock: LockReport) -> Iterator[str]:
-    """Yield what the holder's session waits for, or that it was stuck until recently."""
+    """Yield what the holder's session waits for, or that it waited until recently."""
     if lock.waits_for:
         yield lock.waits_for.sentence()
     if lock.is_in_grace_period:
-        yield RECENTLY_STUCK
+        yield RECENTLY_WAITED
 
 
 def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:

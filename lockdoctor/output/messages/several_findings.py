@@ -41,7 +41,7 @@ from lockdoctor.output.messages.code_lines import (
     may_have_code,
     names_leaking_line,
 )
-from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
+from lockdoctor.output.messages.findings import underlying_leak
 from lockdoctor.output.messages.holder import (
     has_candidates,
     is_holder_found,
@@ -50,7 +50,7 @@ from lockdoctor.output.messages.holder import (
 from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
 from lockdoctor.output.messages.situations import LeakSign, Situation
-from lockdoctor.output.messages.summary import Message, block_messages, list_code_once
+from lockdoctor.output.messages.summary import Message, list_code_once
 from lockdoctor.output.rows import MAX_ROWS
 
 MAX_PARAGRAPHS = 2
@@ -93,7 +93,7 @@ def explain_findings(
     blocks: Sequence[Block], *, is_traced: bool, shows_all: bool, shows_usual: bool
 ) -> Iterator[Message]:
     """
-    Yield what is wrong with the locks, worst first, and then the findings that have no lock.
+    Yield what is wrong with the locks, worst first.
 
     Args:
         is_traced: Whether `list_traced_locks` already gives the holder and code of each lock.
@@ -122,11 +122,7 @@ def explain_findings(
                 text += f" {_describe_look_alikes(group)}"
                 if shows_usual:
                     explained = [b for b in group if not _repeats_row(b, shows_all=shows_all)]
-            lists = [
-                *_list_by_explanation(explained),
-                *_list_by_wait(group),
-                *_list_by_session(group),
-            ]
+            lists = _list_by_explanation(explained)
             shown = lists if shows_all else lists[:MAX_ROWS]
             lines = [HolderLine(label, name_locks(members)) for label, members in shown]
             yield _build_message(first, text, list_details(group))._replace(groups=lines)
@@ -138,8 +134,6 @@ def explain_findings(
         else:
             others = HolderLine(ALSO, f"{name_locks(group[1:])}.")
             yield _build_message(first, first.describe(), [*list_details(group), others])
-    without_lock = [block for block in blocks if block.finding.lock is None]
-    yield from block_messages(without_lock, shows_all=shows_all)
 
 
 def _group_by_verdict(blocks: Sequence[Block]) -> list[list[Block]]:
@@ -211,23 +205,6 @@ def _explain_member(block: Block) -> str:
     return _explain_hold(block) if block.leak_sign else ""
 
 
-def _list_by_wait(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
-    """Group the long holds whose sessions wait for the same lock, or were just unblocked."""
-    by_wait: dict[str, list[Block]] = defaultdict(list)
-    for block in blocks:
-        for sentence in wording.describe_waits(block.finding.lock) if block.finding.lock else ():
-            by_wait[sentence.removesuffix(".")].append(block)
-    return list(by_wait.items())
-
-
-def _list_by_session(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
-    """Group the long holds that share a session."""
-    by_lease: dict[object, list[Block]] = defaultdict(list)
-    for block in blocks:
-        by_lease[find_leaking_lease(block.finding)].append(block)
-    return [("Held by one session", held) for lease, held in by_lease.items() if lease and held[1:]]
-
-
 def _summarize_long_holds(blocks: Sequence[Block]) -> str:
     """Say what is wrong with holds that have the same verdict, and whether they will expire."""
     locks = [block.finding.lock for block in blocks if block.finding.lock]
@@ -289,7 +266,9 @@ def _list_remarks(block: Block) -> list[HolderLine]:
         return block.also
     # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
     omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY, wording.IN_CYCLE}
-    omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, *wording.describe_waits(lock)}
+    omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING}
+    if lock.waits_for and not lock.waits_for.is_for_reader:  # the table of sessions shows it
+        omitted.add(lock.waits_for.sentence())
     explained: tuple[type, ...] = (ShortHolds, UsualLength, SlowExpiry)
     if lock.cycle:
         explained += (Blocks,)

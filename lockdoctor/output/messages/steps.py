@@ -302,12 +302,20 @@ def release_session(first: Finding, report: Report, *, is_named: bool = False) -
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
     if _may_be_healthy(first):
-        label = f"If {brief_title(first.lock) if is_named and first.lock else 'it'} has leaked"
+        lock = first.lock if is_named else None
+        label = _state_condition(brief_title(lock), [first], report) if lock else "If it has leaked"
     elif release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
     else:
         label = "Free the locks" if findings[1:] else "Free the lock"
     return _build_release_step(label, release, findings)
+
+
+def _state_condition(subject: str, findings: Sequence[Finding], report: Report) -> str:
+    """Return the label of a `revoke` for unproven holds. In a cycle, it asks leak or deadlock."""
+    names = {finding.lock.lock.name for finding in findings if finding.lock}
+    is_in_cycle = any(map(names.intersection, report.session_waits.retry_cycles))
+    return f"If {subject} has leaked{' or is deadlocked' if is_in_cycle else ''}"
 
 
 def release_several(findings: Sequence[Finding], report: Report, proof: str) -> Step | None:
@@ -335,8 +343,8 @@ def release_unproven(findings: Sequence[Finding], report: Report) -> list[Step]:
     """
     if len(findings) > (MAX_OWN_STEPS if any(map(has_waited, findings)) else 1):
         command = ask_about_each(findings, report)
-        step = Step("If one has leaked", command or "", ASKS_EACH, purpose=Purpose.REVOKE)
-        return [step] if command else []
+        label = _state_condition("one", findings, report)
+        return [Step(label, command, ASKS_EACH, purpose=Purpose.REVOKE)] if command else []
     steps = (release_session(it, report, is_named=True) for it in sorted(findings, key=has_waited))
     return [step for step in steps if step]
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import zip_longest
 
 from msgspec import Struct
 from rich.cells import cell_len, set_cell_size
@@ -12,6 +13,7 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
+from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
     MAX_SCAN_PLACES,
@@ -22,11 +24,19 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import CODE, count_places, format_place
+from lockdoctor.output.messages.sessions import SessionRow
 from lockdoctor.output.messages.steps import Step, group_alternatives
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
 from lockdoctor.output.terminal.layout import NoWrapText
-from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
+from lockdoctor.output.terminal.table import (
+    GUTTER,
+    TONE_STYLES,
+    Column,
+    PlainTable,
+    shorten_lease,
+    total_width,
+)
 
 INDENT = "  "
 MIN_TEXT_WIDTH = 20
@@ -148,6 +158,35 @@ class _Groups(Struct, frozen=True):
             else:
                 yield LabeledText(INDENT, f"{group.label}:")
                 yield LabeledText(INDENT * 2, group.text)
+
+
+class SessionTable(Struct, frozen=True):
+    """What each session holds and queues for. No name is ever cut."""
+
+    rows: Sequence[SessionRow]
+    pids: Mapping[LeaseId, int]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Text]:
+        width = options.max_width - len(INDENT)
+        columns = self._build_columns(is_narrow=False)
+        if total_width(columns) > width:
+            columns = self._build_columns(is_narrow=True)
+        for line in PlainTable(columns).lines(total_width(columns)):
+            line.rstrip()
+            yield Text.assemble(INDENT, line, overflow="fold")
+
+    def _build_columns(self, *, is_narrow: bool) -> list[Column]:
+        """Return the columns that have a cell. If `is_narrow`, the waits go under the holds."""
+        lines: list[tuple[str, ...]] = []
+        has_pids = any(row.lease_id in self.pids for row in self.rows)
+        for lease_id, holds, waits in self.rows:
+            pid = str(self.pids.get(lease_id, "?")) if has_pids else ""
+            lists = (
+                ([*holds, *map("queues for {}".format, waits)], ()) if is_narrow else (holds, waits)
+            )
+            lines += zip_longest([shorten_lease(hex_id(lease_id))], [pid], *lists, fillvalue="")
+        columns = map(Column, ("SESSION", "PID", "HOLDS", "QUEUES FOR"), zip(*lines, strict=True))
+        return [column for column in columns if any(column.cells)]
 
 
 def message_parts(

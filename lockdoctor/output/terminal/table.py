@@ -197,7 +197,7 @@ class NamedTable(PlainTable, frozen=True):
                 cells = [cell.removeprefix(directory) for cell in names.cells]
                 columns["LOCK"] = names._replace(cells=cells)
             if is_lease_short:
-                cells = [_shorten_lease(cell) for cell in leases.cells]
+                cells = [shorten_lease(cell) for cell in leases.cells]
                 columns["LEASE"] = leases._replace(cells=cells, min_width=SHORT_LEASE_DIGITS + 1)
             if self._has_room(columns, width):
                 break
@@ -293,7 +293,7 @@ def _fits_with_usual_cells(columns: Sequence[Column], width: int) -> bool:
     return total_width([names, *(column._replace(cells=()) for column in others)]) <= width
 
 
-def _shorten_lease(cell: str) -> str:
+def shorten_lease(cell: str) -> str:
     """Keep only the last digits of a lease ID. IDs are sequential, so those digits differ most."""
     return cell if len(cell) <= SHORT_LEASE_DIGITS + 1 else f"…{cell[-SHORT_LEASE_DIGITS:]}"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import shlex
 import sys
 
@@ -58,6 +59,12 @@ def revoke_steps(screen):
     """Return the `revoke` commands on a screen."""
     lines = (line.partition("lockdoctor revoke")[1:] for line in screen.splitlines())
     return [(start + rest).partition("   (")[0] for start, rest in lines if start]
+
+
+def read_sessions(screen):
+    """Return the cells of the table of sessions, without the heading and the lease IDs."""
+    table = screen.partition("  SESSION")[2].partition("\n\n")[0]
+    return [re.split(" {2,}", line[len("  SESSION") :].strip()) for line in table.splitlines()[1:]]
 
 
 def unwrapped(screen):

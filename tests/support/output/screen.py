@@ -23,6 +23,7 @@ def report_messages(report):
         yield from explain_findings(
             list_blocks(report), is_traced=is_traced, shows_all=False, shows_usual=False
         )
+        yield from block_messages([it for it in list_blocks(report) if not it.finding.lock])
     else:
         yield from block_messages(list_blocks(report))
     yield from remark_messages(report)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, read_sessions, revoke_steps, unwrapped
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,8 @@ def test_first_report_has_the_step_that_frees_the_leak(incident, command):
     (step,) = (step for step in revoke_steps(report) if "/pay/orders" in step)
     incident.run(step, typed="/pay/orders\n")
 
-    assert "Its session is also waiting for /svc/scheduler" in unwrapped(report)
+    is_in_table = ["/pay/orders", "/svc/scheduler"] in read_sessions(report)
+    assert is_in_table != ("Its session is also waiting for /svc/scheduler" in unwrapped(report))
     assert "Inspect" not in report
     assert keys - keys_of(incident) == {f"/pay/orders/{standby:x}"}
 
@@ -57,4 +58,4 @@ def test_leaks_whose_replicas_get_requests_for_each_other_each_have_a_step(incid
     steps = revoke_steps("".join(screens))
 
     assert {step.split()[2] for step in steps} == set(names)
-    assert "deadlock" not in "".join(screens)
+    assert "may be deadlocked" not in unwrapped("".join(screens))

@@ -23,6 +23,7 @@ from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from tests.golden.approved import incidents
 from tests.support.factories.headlines import HEADLINES
+from tests.support.factories.offers import a_hold
 from tests.support.factories.output import page
 from tests.support.factories.processes import leaking_code
 from tests.support.factories.report_examples import (
@@ -294,10 +295,10 @@ def test_a_session_leak_does_not_hide_that_a_prefix_is_empty():
 
 
 def test_many_findings_fit_the_screen_unless_all_is_set():
-    report = a_report(*(a_leak(b"/my-lock/%d" % number) for number in range(60)))
+    report = a_report(*(a_hold(str(number), waiters=4) for number in range(60)))
 
     assert len(render(report)) < 24
-    assert sum(line.startswith("/my-lock/") for line in render(report, shows_all=True)) == 60
+    assert sum(line.startswith("/l/") for line in render(report, shows_all=True)) == 60
 
 
 def test_a_second_finding_on_a_lock_is_not_hidden_by_the_first():

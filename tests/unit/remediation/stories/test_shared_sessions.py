@@ -9,7 +9,7 @@ import pytest
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.writer import EtcdWriter
-from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, read_sessions, revoke_steps, unwrapped
 from tests.support.lint.lock_module import HEAD, HELPERS
 
 LOCK = "/shop/invoice/1001"
@@ -306,7 +306,7 @@ def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
 
     screen = incident.run("scan /shop/ --max-hold 5s")
 
-    assert "Held by one session: /shop/a, /shop/b, /shop/c, /shop/d " in unwrapped(screen)
+    assert read_sessions(screen) == [[name] for name in names]
     (step,) = revoke_steps(screen)
     incident.run(f"{step} --yes")
     left = {key.rpartition(b"/")[0] for key in incident.cluster.key_names}

@@ -28,7 +28,7 @@ from lockdoctor.output.terminal.blocks import render_line
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved import incidents
-from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, read_sessions, revoke_steps, unwrapped
 from tests.support.factories.processes import code_lead, with_code_lists
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report, a_verdict
@@ -179,9 +179,9 @@ def test_stuck_hold_has_its_own_step_while_it_waits_and_in_its_grace_period(inci
 
     own = "lockdoctor revoke /v/1 --max-hold 2m"
     assert revoke_steps(stuck) == ["lockdoctor revoke /v/stock /v/2 /v/3 /v/4 --max-hold 2m", own]
-    assert "Its session is also waiting for /v/stock: /v/1" in unwrapped(stuck)
+    assert read_sessions(stuck) == [["/v/1", "/v/stock"]]
     assert revoke_steps(resumed) == ["lockdoctor revoke /v/2 /v/3 /v/4 --max-hold 2m", own]
-    assert "may be finishing: /v/1" in unwrapped(resumed)
+    assert "/v/1: Its session recently waited for another lock." in unwrapped(resumed)
 
 
 def test_deadlock_keeps_its_step_beside_a_worse_leak():
