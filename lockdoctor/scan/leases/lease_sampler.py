@@ -463,8 +463,10 @@ class LeaseSampler:
         self._next_chart_at = self._next_chart_at or self.began_at + CHART_INTERVAL_S
         while should_continue():
             now = self._clock.now()
-            # Hold back the first tick until there is a sample to show, unless none is scheduled.
-            if now >= self._next_tick_at and (self.samples or not self._queue):
+            # Hold back the first tick until there is a sample to show, unless none is due. In a
+            # continuous scan, the previous run's samples can postpone the first one for minutes.
+            is_sample_due = bool(self._queue) and self._queue.next_at <= now
+            if now >= self._next_tick_at and (self.samples or not is_sample_due):
                 self._next_tick_at = now + TICK_S
                 await tick()
             if self.lists.next_at <= now < self.window_ends_at:

@@ -294,12 +294,35 @@ def test_outage_is_reported_and_scan_recovers(
 
     assert errors[0].at - START < 33.0
     assert errors[-1].at - START < back_at + 12.0
-    assert errors[-1].health.lag_s > back_at - 40.0
+    assert errors[-1].health.last_success_at == pytest.approx(START + 30.0, abs=2.0)
     assert errors[-1].report
     assert live_states[-1].health.error is None
     assert live_states[-1].health.restarts == 1
     assert age is not None
     assert min_age_s < age.at_least_s < min_age_s + 8.0
+
+
+def test_hold_that_began_in_the_run_that_an_outage_ends_keeps_its_age() -> None:
+    def acquire(cluster: FakeCluster) -> None:
+        cluster.at(START + 10.0, partial(leak, cluster))
+
+    age = the_lock(observed(acquire, 70.0, away=(36.0, 56.0))[-1]).age
+
+    assert age is not None
+    assert age.at_least_s == pytest.approx(60.0, abs=1.0)
+
+
+def test_lock_that_is_acquired_again_during_an_outage_starts_a_new_age() -> None:
+    def acquire_twice(cluster: FakeCluster) -> None:
+        session = cluster.session(60)
+        cluster.at(START + 10.0, partial(lock, cluster, NAME, session))
+        cluster.at(START + 40.0, partial(cluster.delete, NAME + b"/%x" % session))
+        cluster.at(START + 55.0, partial(lock, cluster, NAME, session))
+
+    age = the_lock(observed(acquire_twice, 70.0, away=(36.0, 56.0))[-1]).age
+
+    assert age is not None
+    assert age.at_least_s <= 15.0
 
 
 def test_failing_lease_requests_are_an_error_although_keys_can_be_read() -> None:

@@ -11,6 +11,7 @@ from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
 from lockdoctor.core.evidence.cluster_changes import REPORTED_FOR_S, merge_ownerships
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.sample_spans import compact_samples
+from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.prior_runs import KeySightings, PriorRuns, merge_sightings
 from lockdoctor.core.model.run_record import RunRecord
@@ -84,21 +85,31 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
     )
 
 
-def compact_for_next_interval(previous: ScanData | None, current: ScanData) -> ScanData:
+def carry_samples(previous: ScanData, current: ScanData) -> ScanData:
     """
-    Compact a finished interval of a continuous scan, for the next interval to merge with.
+    Add the previous interval's samples of the live leases that a finished interval did not sample.
 
-    Of the samples in `previous`, only those of live leases are kept: leases with a key under the
-    prefixes, and keyless ones that etcd still lists.
+    A lease with a TTL of an hour is sampled only every 40 minutes, and would have no verdict in
+    the intervals between. A lease is live if it had a key under the prefixes in this interval, or
+    is keyless and still listed.
     """
-    live_leases = {key.lease_id for prefix in current.prefixes for key in prefix.latest.keys}
-    live_leases |= current.sessions.keyless.intersection(current.sessions.listed)
-    previous_samples = previous.samples if previous else {}
-    kept = {lease: previous_samples[lease] for lease in live_leases & previous_samples.keys()}
-    compacted = {lease: compact_samples(samples) for lease, samples in current.samples.items()}
+    live_leases = set(current.sessions.keyless.intersection(current.sessions.listed))
+    for prefix in current.prefixes:
+        written = (event.key for event in prefix.events if isinstance(event, KeyPut))
+        live_leases.update(
+            key.lease_id for key in chain(prefix.first.keys, written, prefix.latest.keys)
+        )
+    kept = {lease: previous.samples[lease] for lease in live_leases & previous.samples.keys()}
     # Overwriting is safe: a lease's current samples already include the carried-over ones. So
     # `kept` only adds the leases that this interval did not sample.
-    samples = {**kept, **compacted}
+    samples = {**kept, **current.samples}
+    leadership = current.leadership.merge(previous.leadership)
+    return replace(current, samples=samples, leadership=leadership)
+
+
+def compact_for_next_interval(current: ScanData) -> ScanData:
+    """Compact a finished interval of a continuous scan, for the next interval to merge with."""
+    samples = {lease: compact_samples(samples) for lease, samples in current.samples.items()}
     leadership = Leadership.from_samples(chain.from_iterable(samples.values()), current.probes)
     return replace(current, samples=samples, leadership=leadership)
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.across_runs.history_record import build_run_record
 from lockdoctor.core.analysis.across_runs.intervals import (
     advance_prior_runs,
+    carry_samples,
     compact_for_next_interval,
     merge_intervals,
     merge_prior_runs,
@@ -120,15 +121,15 @@ def test_next_run_gets_compacted_samples_of_existing_leases() -> None:
     sessions = SessionData(listed=(idle,), keyless=leases(idle, gone))
     probes = (LeadershipProbe(44.5, 2, 7),)
     now = replace(data, sessions=sessions, probes=probes)
-    carried = compact_for_next_interval(replace(data, samples=older), now)
+    carried = compact_for_next_interval(carry_samples(replace(data, samples=older), now))
 
     assert carried.samples == {
         LEASE: compact_samples(LEASE_SAMPLES),
-        WAITER.lease_id: before,
-        idle: before,
+        WAITER.lease_id: compact_samples(before),
+        idle: compact_samples(before),
     }
     assert carried.leadership == Leadership.from_samples([*before, *LEASE_SAMPLES], probes)
-    assert compact_for_next_interval(None, now).samples == {LEASE: compact_samples(LEASE_SAMPLES)}
+    assert compact_for_next_interval(now).samples == {LEASE: compact_samples(LEASE_SAMPLES)}
 
 
 def carried_over(data: ScanData, known: KeySightings | None) -> KeySightings:
