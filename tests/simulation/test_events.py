@@ -79,3 +79,17 @@ def test_waiters_of_a_rebuilt_cluster_do_not_keep_aging() -> None:
 
     assert tally.first_false == []
     assert tally.checked["Waiters"]
+
+
+@pytest.mark.slow
+def test_registrations_that_began_just_before_a_rebuild_end_with_it() -> None:
+    tally = check_continuous_scan(world(270050330), as_serve=True)
+
+    assert tally.first_false == []
+    assert tally.checked["changed"]
+
+
+@pytest.mark.slow
+def test_unlock_in_the_last_second_of_a_lease_is_not_called_an_expiry() -> None:
+    assert check_continuous_scan(world(73100050), as_serve=True).first_false == []
+    assert check_stored_holds(world(73100050)).first_false == []

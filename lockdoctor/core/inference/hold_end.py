@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.queue import EndingDetail
+from lockdoctor.core.inference.deadlines import infer_deadline
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseNotFound
@@ -76,7 +77,8 @@ def decide_ending(facts: EndFacts) -> EndingDetail:
     if facts.lease_lived_on:
         return EndingDetail.DELETED
     if facts.trace and (how := _read_samples(facts.trace, facts.gone_at)):
-        return how
+        is_unproven = how is EndingDetail.EXPIRED and _may_still_exist(facts.trace, facts.gone_at)
+        return EndingDetail.UNKNOWN if is_unproven else how
     is_brief = facts.lived_s is not None and facts.lived_s <= MAX_BRIEF_HOLD_S
     return EndingDetail.RELEASED if is_brief or facts.no_lease_expired else EndingDetail.UNKNOWN
 
@@ -84,6 +86,15 @@ def decide_ending(facts: EndFacts) -> EndingDetail:
 def has_expired(trace: RenewalTrace | None, gone_at: float) -> bool:
     """Return whether a holder's or waiter's key was deleted because its lease expired."""
     return trace is not None and _read_samples(trace, gone_at) is EndingDetail.EXPIRED
+
+
+def _may_still_exist(trace: RenewalTrace, at: float) -> bool:
+    """
+    Return whether a lease may not have reached its deadline yet, and no sample has found it gone.
+
+    etcd rounds TTLs down, so an unlock in a lease's last second looks like its expiry.
+    """
+    return not trace.is_gone and trace.last is not None and at < infer_deadline(trace.last).latest
 
 
 def _read_samples(trace: RenewalTrace, gone_at: float) -> EndingDetail | None:

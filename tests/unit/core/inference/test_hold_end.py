@@ -53,3 +53,21 @@ def test_hold_counts_as_revoked_only_if_key_and_lease_ended_together(
 )
 def test_stronger_facts_decide_first(facts: EndFacts, ending: Ending) -> None:
     assert decide_ending(facts).ending is ending
+
+
+@pytest.mark.parametrize(
+    ("gone_at", "later_samples", "ending"),
+    [
+        (54.5, [], Ending.UNKNOWN),
+        (54.5, [not_found(55.5)], Ending.EXPIRED),
+        (55.5, [], Ending.EXPIRED),
+    ],
+)
+def test_key_deleted_in_its_leases_last_second_has_expired_only_if_the_lease_is_gone(
+    gone_at: float, later_samples: list[LeaseNotFound], ending: Ending
+) -> None:
+    """The samples put the deadline between 54s and 55s."""
+    samples = [*NEVER_RENEWED.samples, *later_samples]
+    trace = build_trace(LEASE, samples, Leadership.from_samples(samples, []))
+
+    assert decide_ending(EndFacts(gone_at, trace=trace)).ending is ending
