@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import io
 import json
-import time
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
@@ -23,7 +22,7 @@ from starlette.routing import Route
 
 from lockdoctor.commands.serve.board import Board
 from lockdoctor.commands.serve.event_stream import EventStreams
-from lockdoctor.commands.serve.metrics import NO_REPORT
+from lockdoctor.commands.serve.metrics import NO_REPORT, render_lag
 from lockdoctor.commands.serve.monitors import Monitors
 from lockdoctor.commands.serve.render import (
     PageView,
@@ -31,8 +30,10 @@ from lockdoctor.commands.serve.render import (
     lock_page,
     not_found_page,
     overview_page,
+    stamp_page,
 )
 from lockdoctor.core.formatting import display_name, safe
+from lockdoctor.core.interfaces import Clock
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.html.page import read_asset
 from lockdoctor.output.json.events import event_json
@@ -104,9 +105,9 @@ SECURITY_HEADERS = {
 """Headers that let a page load only our style and script, and keep lock names out of Referer."""
 
 
-def create_app(board: Board, monitors: Monitors) -> Starlette:
+def create_app(board: Board, monitors: Monitors, clock: Clock) -> Starlette:
     """Create the ASGI application. Its handlers read the board and the history, never etcd."""
-    handlers = _Handlers(board, monitors)
+    handlers = _Handlers(board, monitors, clock)
     routes = {
         "/": handlers.overview,
         "/locks/": handlers.lock,
@@ -131,8 +132,9 @@ def create_app(board: Board, monitors: Monitors) -> Starlette:
 class _Handlers:
     """The request handlers, one per route."""
 
-    def __init__(self, board: Board, monitors: Monitors) -> None:
+    def __init__(self, board: Board, monitors: Monitors, clock: Clock) -> None:
         self._board = board
+        self._clock = clock
         self._monitors = monitors
         self._cache = ResponseCache(board)
         self._streams = EventStreams(board)
@@ -156,6 +158,7 @@ class _Handlers:
             last_reload_succeeded=board.reload_error is None,
         )
         body = await self._cache.get(("metrics",), render)
+        body += render_lag(board.live_states, self._clock.now())
         return Response(body, media_type=CONTENT_TYPE_LATEST)
 
     async def overview(self, request: Request) -> Response:
@@ -166,13 +169,12 @@ class _Handlers:
 
         def render() -> bytes:
             if view.shows_all_clusters:
-                return fleet_page(view, self._monitors.load_fleet(), time.time())
+                return fleet_page(view, self._monitors.load_fleet(), self._clock.now())
             history = self._monitors.load_lock_history(view.cluster, view.live_state.report, None)
             return overview_page(view, self._board.ended.get(view.cluster, ()), history)
 
         cache_key = ("fleet",) if view.shows_all_clusters else ("overview", view.cluster)
-        page = await self._cache.get(cache_key, render)
-        return Response(page, headers=SECURITY_HEADERS, media_type=HTML)
+        return self._page_response(await self._cache.get(cache_key, render))
 
     async def lock(self, request: Request) -> Response:
         view, name = self._build_view(request), _requested_lock_name(request)
@@ -185,7 +187,7 @@ class _Handlers:
         page = await self._cache.get(("lock", view.cluster, name), render)
         if not page:
             raise _lock_not_found(name) if view.live_state.report else HTTPException(404, NO_REPORT)
-        return Response(page, headers=SECURITY_HEADERS, media_type=HTML)
+        return self._page_response(page)
 
     async def static(self, request: Request) -> Response:
         asset = self._static.get(request.path_params["file"])
@@ -241,7 +243,12 @@ class _Handlers:
         if not (is_browser and error.status_code == HTTPStatus.NOT_FOUND):
             return PlainTextResponse(f"{text}\n", error.status_code, error.headers)
         page = not_found_page(self._build_view(request, ignores_unknown_cluster=True), text)
-        return Response(page, error.status_code, SECURITY_HEADERS, HTML)
+        return self._page_response(page, error.status_code)
+
+    def _page_response(self, page: bytes, status: int = HTTPStatus.OK) -> Response:
+        # The Back button would load a stored page, and its old stamp would make it look live.
+        headers = {**SECURITY_HEADERS, "Cache-Control": "no-store"}
+        return Response(stamp_page(page, self._clock.now()), status, headers, HTML)
 
     def _build_view(self, request: Request, *, ignores_unknown_cluster: bool = False) -> PageView:
         """Return the state to render, or raise 404 if the URL names an unknown cluster."""

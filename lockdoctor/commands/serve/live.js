@@ -11,7 +11,8 @@ const TONES = { live: "good", paused: "neutral", stale: "warning", lost: "critic
 
 const indicator = document.getElementById("live");
 const main = document.querySelector("main");
-let scan = { at: main.dataset.at, receivedAt: performance.now() }; // the newest one that the server sent
+let connection = "live";
+let staleAt = findStaleAt(document); // of the newest report that the server sent
 let pointedAt = -Infinity;
 let selectedAt = -Infinity;
 
@@ -82,7 +83,13 @@ function statusOf(page) {
   return [page.querySelector(".health strong")?.textContent, Boolean(page.querySelector(".outage"))].join();
 }
 
-// Updates the page if it can, and returns the state to indicate.
+// Returns when a page's report becomes stale. Unlike performance.now, Date.now counts the time that a laptop slept.
+function findStaleAt(page) {
+  const reportedAt = page.querySelector("main").dataset.at ?? Infinity; // there may be no report yet
+  return Date.now() + STALE_MS - 1000 * (page.documentElement.dataset.servedAt - reportedAt);
+}
+
+// Updates the page if it can, and returns the state of the connection.
 async function refresh() {
   const options = { headers: { Accept: "text/html" }, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) };
   const response = await fetch(location.href, options);
@@ -91,9 +98,7 @@ async function refresh() {
     return "lost";
   }
   const next = page.querySelector("main");
-  if (next.dataset.at !== scan.at) {
-    scan = { at: next.dataset.at, receivedAt: performance.now() };
-  }
+  staleAt = findStaleAt(page);
   if (isInUse() && statusOf(main) === statusOf(next)) { // a change of status never waits
     return "paused";
   }
@@ -101,10 +106,12 @@ async function refresh() {
   update(document.getElementById("clusters"), page.getElementById("clusters"));
   update(main, next);
   applyFilter();
-  return performance.now() - scan.receivedAt < STALE_MS ? "live" : "stale";
+  return "live";
 }
 
-function indicate(state) {
+function indicate(newConnection = connection) {
+  connection = newConnection;
+  const state = connection !== "lost" && Date.now() >= staleAt ? "stale" : connection;
   if (indicator.className !== TONES[state]) { // a screen reader announces every change
     indicator.textContent = indicator.dataset[state];
     indicator.className = TONES[state];
@@ -124,5 +131,6 @@ document.addEventListener("pointermove", (event) => {
 });
 document.addEventListener("selectionchange", () => (selectedAt = performance.now()));
 document.addEventListener("visibilitychange", () => document.hidden && indicate("paused"));
-indicate("live");
+indicate();
+setInterval(indicate, 1000); // a report also ages while a request hangs
 setTimeout(poll, POLL_MS);

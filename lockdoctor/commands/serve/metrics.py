@@ -100,8 +100,6 @@ class Exporter:
             gauges.add(as_check_result(live_state), {"cluster": name})
             # A live report spans up to ten minutes, and is kept throughout an outage.
             gauges.set_last_run(live_state.at)
-            lag_help = "Seconds since etcd last confirmed the report."
-            gauges.set("lag_seconds", lag_help, live_state.health.lag_s)
             success_help = "When etcd last confirmed the report; 0 if it never did."
             success_at = live_state.health.last_success_at or 0.0
             gauges.set("last_success_timestamp_seconds", success_help, success_at)
@@ -141,6 +139,15 @@ class Exporter:
 
 
 _FINDING_LABELS = ("cluster", "prefix", "lock", "verdict")
+
+
+def render_lag(live_states: Mapping[str, LiveState], now: float) -> bytes:
+    """Render each report's age. It must not be cached, because it grows while nothing changes."""
+    gauges, lag_help = CheckGauges(), "Seconds since etcd last confirmed the report."
+    for cluster, live_state in live_states.items():
+        lag_s = now - (live_state.health.last_success_at or now)
+        gauges.set_labeled("lag_seconds", lag_help, lag_s, {"cluster": printable(cluster.encode())})
+    return gauges.render().encode()
 
 
 def as_check_result(live_state: LiveState) -> AnyCheckResult:

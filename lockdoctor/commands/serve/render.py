@@ -292,7 +292,7 @@ def _render_page(view: PageView, title: str, *content: Markup | None) -> bytes:
         role="status",
         data_live="Live",
         data_paused="Paused: resumes in a few seconds",
-        data_stale="Stale: the server has no newer scan",
+        data_stale="Stale: no new report in the last 25s",
         data_lost="Disconnected: showing the last known state",
     )
     header = tag(
@@ -303,14 +303,26 @@ def _render_page(view: PageView, title: str, *content: Markup | None) -> bytes:
     )
     report = None if view.shows_all_clusters else view.live_state.report
     rejected = banner(view.reload_error, Tone.WARNING, role="alert") if view.reload_error else None
-    scanned_at = min(view.live_states[name].health.last_success_at or 0 for name in view.clusters)
-    main = tag("main", rejected, *content, render_footer(None, report), data_at=f"{scanned_at:.1f}")
+    times = (view.live_states[name].health.last_success_at for name in view.clusters)
+    oldest_at = min(filter(None, times), default=None)  # None before the first report
+    data_at = f"{oldest_at:.1f}" if oldest_at else None
+    main = tag("main", rejected, *content, render_footer(None, report), data_at=data_at)
     # The status comes first, where a narrow tab still shows it.
     status = "" if view.root or view.health is Health.OK else f"{view.health.name} · "
     head = tag("title", f"{status}lockdoctor: {title}")
     return _PAGE_TEMPLATE.format(
         title=head, root=view.root, body=tag("body", header, main)
     ).encode()
+
+
+def stamp_page(page: bytes, now: float) -> bytes:
+    """
+    Add the server's time to a page, from which live.js computes the age of the report.
+
+    The page may have been cached for as long as there was no new report, and the browser's clock
+    may differ from ours.
+    """
+    return page.replace(b"<html ", b'<html data-served-at="%.1f" ' % now, 1)
 
 
 def _cluster_links(view: PageView) -> list[Markup]:

@@ -90,7 +90,7 @@ async def serve(
     """
     board = Board(Exporter(max_series), clock.now())
     monitors = Monitors(board, clock)
-    server = _Server(reloader.setup.web, listener, create_app(board, monitors), urls)
+    server = _Server(reloader.setup.web, listener, create_app(board, monitors, clock), urls)
     await monitors.apply_sources(reloader.setup.sources)
     serving = asyncio.ensure_future(server.serve([listener]))
     reloading = asyncio.ensure_future(_apply_reloads(reloader, server, monitors, board))

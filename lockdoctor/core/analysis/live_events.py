@@ -100,8 +100,6 @@ class ScanHealth(Struct, frozen=True, kw_only=True):
     """The number of TimeToLive requests since the scan began."""
     last_success_at: float | None = None
     """When etcd last confirmed that the report is current, as a Unix timestamp."""
-    lag_s: float = 0.0
-    """The time since that confirmation."""
     error: str | None = None
     """Why etcd cannot be read at the moment; None if it can."""
 

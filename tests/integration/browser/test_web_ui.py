@@ -27,6 +27,8 @@ ORDERS = b"/my-lock/orders"
 EVIL = b'/\xff\x00</h1><script>alert(1)</script>"><img src=x onerror=alert(1)>?a=1#b/../%2f'
 SHARDS = [b"/names/shard-%d" % number for number in (1, 2, 3)]
 WITHIN_S = 100.0
+OLD_S = 26.0
+"""Just over the age at which a report is stale."""
 
 
 @pytest.fixture
@@ -220,12 +222,83 @@ def test_hung_server_is_indicated_within_30s_until_it_answers_again(browser, sit
 def test_page_is_stale_while_the_server_answers_without_scanning(browser, site) -> None:
     site.show(everything())
     open_live(browser, site.url + "/")
+    assert browser.js("states") == ["Live"]
 
+    site.clock.at += OLD_S
     wait_for_state(browser, "Stale")
     browser.js("states.length = 0")
-    site.show(everything(), last_success_at=NOON + 1)
+    site.show(everything(), last_success_at=site.clock.at)
 
     wait_for_state(browser, "Live")
+
+
+@pytest.mark.parametrize("path", ["/", "/locks/?name=/my-lock/fine", "/gone"])
+def test_page_that_opens_on_an_old_report_is_never_live(browser, site, path) -> None:
+    site.show(a_report(a_healthy_lock()))
+    site.get(path)  # the server caches the page while its report is new
+    site.clock.at += OLD_S
+
+    open_live(browser, site.url + path)
+    wait_until(lambda: browser.js("performance.getEntriesByType('resource').length") > 5)
+
+    assert {state.split(":")[0] for state in browser.js("states")} == {"Stale"}
+
+
+def test_back_button_does_not_show_a_stored_page_as_live(browser, site) -> None:
+    site.show(everything())
+    open_live(browser, site.url + "/")
+    browser.js("addEventListener('unload', () => {})")  # or the page would be kept in memory
+    browser.open(site.url + "/-/healthy")
+    site.clock.at += OLD_S
+
+    entries = browser.call("Page.getNavigationHistory")["entries"]
+    entry = [entry for entry in entries if entry["url"] == site.url + "/"][-1]
+    browser.call("Page.navigateToHistoryEntry", entryId=entry["id"])
+    wait_until(lambda: bool(browser.js("window.live?.textContent")))
+
+    assert float(browser.js("document.documentElement.dataset.servedAt")) == site.clock.at
+
+
+def test_ok_is_green_only_while_the_report_is_new(browser, site) -> None:
+    color = "getComputedStyle(document.querySelector('.health')).backgroundColor"
+    site.show(a_report(a_healthy_lock()))
+    open_live(browser, site.url + "/")
+    green = browser.js(color)
+
+    site.clock.at += OLD_S
+    open_live(browser, site.url + "/")
+
+    assert browser.js("document.querySelector('.health strong').textContent") == "OK"
+    assert browser.js(color) != green
+
+
+def test_page_is_not_stale_before_the_first_report(browser, site) -> None:
+    open_live(browser, site.url + "/")
+
+    assert browser.js("states") == ["Live"]
+
+
+def test_page_of_all_clusters_is_as_old_as_its_oldest_report(browser) -> None:
+    with RunningSite(["prod", "test"]) as site:
+        site.show(a_report())
+        site.show(a_report(), cluster="test", last_success_at=NOON - OLD_S)
+
+        open_live(browser, site.url + "/?cluster=prod")
+        assert browser.js("states") == ["Live"]
+        open_live(browser, site.url + "/")
+        assert browser.js("states[0]").startswith("Stale")
+        browser.open("about:blank")
+
+
+def test_page_is_stale_after_a_laptop_wakes_although_no_request_has_failed(browser, site) -> None:
+    site.show(everything())
+    open_live(browser, site.url + "/")
+    browser.js("var isHung = false; window.fetch = () => new Promise(() => (isHung = true))")
+    wait_until(lambda: browser.js("isHung"))
+
+    browser.js(f"var wokeAt = Date.now() + {1000 * OLD_S}; Date.now = () => wokeAt")
+
+    wait_for_state(browser, "Stale")
 
 
 def test_page_of_a_lock_that_is_gone_says_so_and_links_back(browser, site) -> None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.check.health import AnyCheckResult
 from lockdoctor.commands.check.prometheus import write_prometheus
-from lockdoctor.commands.serve.metrics import Exporter
+from lockdoctor.commands.serve.metrics import Exporter, render_lag
 from lockdoctor.core.analysis.live_events import ScanHealth
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.locks import Lock
@@ -77,7 +77,9 @@ def served() -> list[Sample]:
     report = replace(report, cluster=replace(report.cluster, alarms=()))
     exporter, live_state = Exporter(10), a_live_state(report, *every_event())
     exporter.counters.record("production", ScanHealth(), live_state)
-    return samples(exporter.render({"production": live_state}, last_reload_succeeded=True).decode())
+    live_states = {"production": live_state}
+    cached = exporter.render(live_states, last_reload_succeeded=True)
+    return samples((cached + render_lag(live_states, live_state.at)).decode())
 
 
 NOSPACE = ClusterAlarm(name="NOSPACE", member_id=1)

@@ -35,6 +35,13 @@ class SiteResponse(NamedTuple):
     headers: dict[str, str]
 
 
+class _StoppedClock(SystemClock):
+    at = NOON
+
+    def now(self) -> float:
+        return self.at
+
+
 @final
 class RunningSite:
     """A server on a free port whose monitors publish the states passed to `show`."""
@@ -54,6 +61,8 @@ class RunningSite:
             name: asyncio.Queue() for name in clusters
         }
         self._stop = StopRequest()
+        self.clock = _StoppedClock()
+        """The server's clock, which moves only when a test sets its `at`."""
         self.audience = ViewerTracker()
         self.history = LockHistory()
         """What the history returns for every lock."""
@@ -136,7 +145,7 @@ class RunningSite:
             return ServerSetup(sources=sources, web=web, web_file=self._web_file)
 
         self._reloader = Reloader(load(), load)
-        serving = serve(self._reloader, self._listener, SystemClock(), self._stop, urls=self._urls)
+        serving = serve(self._reloader, self._listener, self.clock, self._stop, urls=self._urls)
         self._loop.run_until_complete(serving)
         self._loop.close()
 

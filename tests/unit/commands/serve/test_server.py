@@ -52,16 +52,25 @@ def test_etcd_outage_keeps_last_report_in_metrics(site: RunningSite) -> None:
     leak = a_report(a_lock_report())
     site.show(leak)
     before = samples(site.get("/metrics").text)
-    site.show(leak, error="Cannot reach etcd.", lag_s=30.0)
+    site.show(leak, error="Cannot reach etcd.")
     during = samples(site.get("/metrics").text)
     site.show(leak)
 
     assert during == before | {
         'lockdoctor_up{cluster="prod"}': 0,
         'lockdoctor_status{cluster="prod"}': 3,
-        'lockdoctor_lag_seconds{cluster="prod"}': 30,
     }
     assert samples(site.get("/metrics").text) == before
+
+
+def test_lag_grows_while_the_scan_publishes_nothing(site: RunningSite) -> None:
+    lag = 'lockdoctor_lag_seconds{cluster="prod"}'
+    site.show(a_report())
+    before = samples(site.get("/metrics").text)
+    site.clock.at += 172.0
+
+    assert before[lag] == 0
+    assert samples(site.get("/metrics").text) == before | {lag: 172}
 
 
 def test_clusters_are_distinguished_by_label_and_query_parameter() -> None:
