@@ -14,7 +14,8 @@ from lockdoctor.commands.fleet.render import ALL_CLUSTERS, fleet_sections
 from lockdoctor.commands.serve.ended_findings import ended_section
 from lockdoctor.commands.serve.hold_bars import LockHistory, holds_section
 from lockdoctor.commands.serve.metrics import NO_REPORT, as_check_result
-from lockdoctor.core.analysis.live_events import EndedFinding, LiveState, LockEvent
+from lockdoctor.core.analysis.live_events import EndedFinding, EventKind, LiveState, LockEvent
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import (
     count,
     display_name,
@@ -189,7 +190,7 @@ def overview_page(view: PageView, ended: Iterable[EndedFinding], history: LockHi
         report_title(name, report, prefixes_text(report)),
         *render_overview(report, partial(_lock_link, view)),
         *ended_section(report, ended, history.ended, link),
-        collapsed_section("Recent events", _event_list(view, view.events)),
+        collapsed_section("Recent events", _event_list(view, view.events, history)),
     )
 
 
@@ -264,7 +265,7 @@ def lock_page(view: PageView, lock_name: bytes, history: LockHistory) -> bytes |
         *articles,
         *holds_section(history, {key.hold for lock in held for key in lock.lock.keys}),
         tag("h2", "Events"),
-        _event_list(view, events),
+        _event_list(view, events, history),
     )
 
 
@@ -384,9 +385,14 @@ def _lock_url(view: PageView, lock: bytes | None) -> str:
     return f"{view.root}locks/?name={quote(lock, safe='')}{view.query.replace('?', '&')}"
 
 
-def _event_list(view: PageView, events: Sequence[LockEvent]) -> Markup:
+def _event_list(view: PageView, events: Sequence[LockEvent], history: LockHistory) -> Markup:
     """Build the list of the latest events with repeats folded, newest first."""
-    folds = fold_events(reversed(events))  # folding needs the oldest first
+    # To the watch, a force-release looks like an unlock. `revoke` stores it only afterward.
+    forced = {past.hold for past in history.ended if past.ending is Ending.FORCE_RELEASED}
+    folds = fold_events(
+        replace(event, kind=EventKind.REVOKED) if event.ended_hold in forced else event
+        for event in reversed(events)  # folding needs the oldest first
+    )
     lines = [
         tag("li", tag("time", format_time(fold.last.at)), f" {fold.text()}")
         for fold in reversed(folds[-MAX_EVENTS:])

@@ -24,7 +24,7 @@ from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.grouping import build_released_lock
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, Lock, LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.prior_runs import KeySightings, PriorFinding, PriorRuns
@@ -81,6 +81,8 @@ class LockEvent(Struct, frozen=True, kw_only=True):
     key: bytes = b""
     """The key whose position in the queue changed."""
     lease_id: LeaseId = NO_LEASE
+    ended_hold: Hold | None = None
+    """The hold that ended, if the event is the end of one."""
     held_s: float | None = None
     """For a hold that ended: a lower bound on how long it lasted."""
     has_expired: bool = False
@@ -229,6 +231,7 @@ def _build_event(
         lock=lock,
         key=move.key.key,
         lease_id=move.key.lease_id,
+        ended_hold=move.key.hold if was_holder else None,
         held_s=lasted_s if was_holder else None,
         waited_s=None if was_holder else lasted_s,
     )

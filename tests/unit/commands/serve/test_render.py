@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from html import unescape
 from urllib.parse import quote
 
@@ -12,13 +13,17 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.serve.hold_bars import LockHistory
 from lockdoctor.commands.serve.render import NO_HISTORY
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.report.user_flags import UserFlags
 from tests.support.factories.live_states import an_event
 from tests.support.factories.report_examples import everything
 from tests.support.factories.reports import a_report
 from tests.support.factories.shared_cluster import a_shared_cluster
 from tests.support.factories.stored import a_cluster, a_stored_hold
+from tests.support.fakes.cluster import START
+from tests.support.scan.continuous_scans import observed
 from tests.support.scan.scans import leak, scanned, with_limit
 from tests.support.serve.site import RunningSite
 
@@ -135,3 +140,33 @@ def test_overview_lists_monitored_and_stored_clusters_worst_first() -> None:
         assert NO_HISTORY not in page
         assert "<span>etcd-7:2379</span>" in page
         assert f'href="locks/?name={quote(ORDERS, safe="")}&amp;cluster=prod"' in page
+
+
+@pytest.mark.parametrize("path", ["/", "/locks/?name=/l/orders"])
+def test_event_says_force_released_only_for_the_hold_that_revoke_ended(site, path) -> None:
+    keys = []
+
+    def hold_twice(cluster) -> None:
+        session = cluster.session(60)
+        key_name = b"/l/orders/%x" % session
+        for at in (START + 1.0, START + 5.0):
+            cluster.at(at, lambda: keys.append(cluster.put(key_name, lease_id=session)))
+            cluster.at(at + 2.0, partial(cluster.delete, key_name))
+
+    live_states = observed(hold_twice, 10.0)
+    events = [event for live_state in live_states for event in live_state.events]
+    freed = PastHold(
+        lock=events[0].lock,
+        hold=keys[0].hold,
+        ending=Ending.FORCE_RELEASED,
+        ended_at=START + 3.0,
+        at_least_s=2.0,
+        at_most_s=None,
+    )
+    unlocked = replace(freed, hold=keys[1].hold, ending=Ending.RELEASED)
+    site.history = LockHistory(ended=[freed, unlocked])
+    site.show(live_states[-1].report, *events)
+
+    newest_first = re.findall(r"</time> /l/orders: ([a-z-]+)", site.get(path).text)
+
+    assert newest_first == ["released", "acquired", "force-released"]
