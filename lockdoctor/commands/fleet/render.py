@@ -206,7 +206,7 @@ def _section(
         yield tag("h2", title)
         yield html_table(headings, rows[:MAX_ROWS])
     if len(rows) > MAX_ROWS:
-        yield tag("p", and_more(len(rows) - MAX_ROWS, "more row", JSON_HINT))
+        yield tag("p", and_more(len(rows) - MAX_ROWS, "more row", f"lockdoctor fleet {JSON_HINT}"))
 
 
 def _link_or_text(text: str, url: str | None) -> Markup:

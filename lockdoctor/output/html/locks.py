@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
-from lockdoctor.core.formatting import JSON_HINT, and_more, count
+from lockdoctor.core.formatting import and_more, count
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
@@ -28,6 +28,7 @@ from lockdoctor.output.messages.next_warning import (
     is_young_suspect,
     time_to_warning_s,
 )
+from lockdoctor.output.messages.suggested_commands import scan_command
 from lockdoctor.output.rows import EMPTY_CELL, LockRow, family_row, lock_row, split_by_family
 from lockdoctor.output.status import Tone, lock_status, lock_tone
 
@@ -111,8 +112,13 @@ def lock_table(
         text = f"The filter does not search the {count(unlisted, 'lock')} that this page omits."
         yield tag("p", text, id="not-searched", hidden="")
     if hidden:
-        yield tag("p", and_more(hidden, "more lock", JSON_HINT))
+        yield tag("p", and_more(hidden, "more lock", json_hint(report)))
     yield tag("p", tag("small", '"+" means at least.'), class_="dim")
+
+
+def json_hint(report: Report) -> str:
+    """Say how to list what a page omits, as a whole command: `serve` has no --format."""
+    return f"{scan_command(report.prefixes, report.user_flags, {'--format': 'json'})} has them all"
 
 
 def _describe_rest(families: Sequence[_Family]) -> str:
@@ -163,7 +169,7 @@ class _Table(NamedTuple):
         if family.size == 1:
             return rows
         more = family.size - len(rows)
-        rest = [[and_more(more, "more lock", JSON_HINT)]] if more else []
+        rest = [[and_more(more, "more lock", json_hint(self.report))]] if more else []
         return [self._family_cells(family), *rows, *rest]
 
     def _lock_cells(self, lock: LockReport) -> Sequence[str]:

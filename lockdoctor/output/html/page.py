@@ -20,7 +20,6 @@ from lockdoctor import __version__
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.evidence.keys import describe_similar_sessions
 from lockdoctor.core.formatting import (
-    JSON_HINT,
     and_more,
     display_name,
     format_timestamp,
@@ -46,7 +45,7 @@ from lockdoctor.output.html.builder import (
     tag,
 )
 from lockdoctor.output.html.charts import lock_charts, ttl_chart
-from lockdoctor.output.html.locks import LockTitleRenderer, lock_table, warns_in
+from lockdoctor.output.html.locks import LockTitleRenderer, json_hint, lock_table, warns_in
 from lockdoctor.output.html.status import finding_anchor, report_banner, scan_status
 from lockdoctor.output.html.steps import code_block, folded_step_list, step_list
 from lockdoctor.output.messages import lock as lock_texts
@@ -260,7 +259,7 @@ def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Mark
     yield tag("h2", "Findings")
     yield from (_finding_card(block, title) for block in blocks[:MAX_FINDINGS])
     if blocks[MAX_FINDINGS:]:
-        yield tag("p", and_more(len(blocks) - MAX_FINDINGS, "more finding", JSON_HINT))
+        yield tag("p", and_more(len(blocks) - MAX_FINDINGS, "more finding", json_hint(report)))
 
 
 def _finding_card(block: Block, title: LockTitleRenderer) -> Markup:

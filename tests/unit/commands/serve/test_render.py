@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from functools import partial
 from html import unescape
 from urllib.parse import quote
@@ -17,9 +18,10 @@ from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.html.locks import MAX_FAMILIES, MAX_MEMBERS
 from tests.support.factories.live_states import an_event
 from tests.support.factories.report_examples import everything
-from tests.support.factories.reports import a_report
+from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report
 from tests.support.factories.shared_cluster import a_shared_cluster
 from tests.support.factories.stored import a_cluster, a_stored_hold
 from tests.support.fakes.cluster import START
@@ -170,3 +172,19 @@ def test_event_says_force_released_only_for_the_hold_that_revoke_ended(site, pat
     newest_first = re.findall(r"</time> /l/orders: ([a-z-]+)", site.get(path).text)
 
     assert newest_first == ["released", "acquired", "force-released"]
+
+
+@pytest.mark.parametrize("is_one_family", [True, False])
+def test_page_that_omits_locks_names_a_whole_command_that_lists_them(site, is_one_family) -> None:
+    numbers = [b"%d" % number for number in range(max(MAX_FAMILIES, MAX_MEMBERS) + 1)]
+    to_letters = bytes.maketrans(b"0123456789", b"ghijklmnop")
+    names = [b"/my-lock/" + (it if is_one_family else it.translate(to_letters)) for it in numbers]
+    report = a_report(*(a_lock_report(a_lock(name, holder=a_key(lock=name))) for name in names))
+    flags = ("--endpoints", "etcd:2379")
+    site.show(replace(report, user_flags=UserFlags(portable=flags)))
+
+    hints = re.findall(r"more \w+; (.*?) has them all", unescape(site.get("/").text))
+
+    assert {tuple(shlex.split(hint)) for hint in hints} == {
+        ("lockdoctor", "scan", "/my-lock/", "--format", "json", *flags)
+    }
