@@ -531,7 +531,10 @@ class TreatSkip(enum.Enum):
     NAMED_LIKE_LEADER = "it is named like a leader, and has no [[lock]] of its own"
     NEARLY_DECLARED = "a [[lock]] in lockdoctor.toml nearly matches it"
     WITHIN_FLAG_LIMIT = "it is leaked by its [[lock]], but not by the flags"
-    NEVER_RELEASED = "it was not seen released 3 times, so it may be a leader"
+    NEVER_RELEASED = (
+        "it was not seen released 3 times (checks miss short holds), so it may be a leader;"
+        ' if it is not, give it a [[lock]] with kind = "lock"'
+    )
     ONLY_REPORTED_RELEASES = (
         "holds that were reported do not count toward its 3 releases, so it may be a leader;"
         ' if it is not, set kind = "lock"'

@@ -211,7 +211,8 @@ def _list_details(
         lines = list_advice(subject, message, is_brief=is_brief) if subject else []
         return list(filter(is_harmless, lines)) if is_chat else lines
 
-    details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]
+    lines = (*_explain_untreated(alert.lead, message), *advise(alert.lead, is_brief=False))
+    details = [f"  {line}" for line in lines]
     details += describe_family(alert, advise)
     short = [f"  {line}" for line in advise(alert.lead)]
     list_them = f"  List them: {rescan_command(message.check.report)}"
@@ -222,6 +223,20 @@ def _list_details(
     if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
         details.append(list_them)
     return [*details, *describe_incident(alert)], short
+
+
+def _explain_untreated(change: Change, message: Message) -> Iterator[str]:
+    """Yield why --treat skipped a finding's lock, whose reader may expect it to be freed."""
+    remediation = message.check.remediation if message.check else None
+    name = change.notification.lock_name
+    if remediation is None or name is None or change.notification.finding is None:
+        return
+    from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
+
+    refused = tuple(refusal for refusal in remediation.refused if refusal.lock == name)
+    skipped = tuple(skip for skip in remediation.skipped if skip.lock.lock.name == name)
+    own = replace(remediation, results=(), refused=refused, skipped=skipped, failure=None)
+    yield from describe_unattended(own)
 
 
 def _select_mail_flags(flags: UserFlags) -> UserFlags:
