@@ -23,6 +23,7 @@ COMMITS = {
     "1.2.0": "9f1b815d",
     "1.3.0": "a50f85f4",
     "1.4.0": "ea76ee17",
+    "2.0.0": "38a55dc7",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]

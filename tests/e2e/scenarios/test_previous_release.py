@@ -1,4 +1,4 @@
-"""An upgrade in the middle of an incident, from the last release that wrote format 11."""
+"""An upgrade in the middle of an incident, with and without a migration of the history."""
 
 from __future__ import annotations
 
@@ -23,16 +23,17 @@ from tests.support.releases import NoCommitError, unpack_release
 pytestmark = [pytest.mark.slow, pytest.mark.etcd]
 
 RELEASE = "1.4.0"
+"""The last release that wrote format 11."""
 CRON = ("--max-hold=1s", "--no-sessions", "--changes")
 
 RunOld = Callable[..., Checked]
 
 
 @pytest.fixture
-def run_old(tmp_path: Path) -> RunOld:
-    """A function that runs a command of RELEASE, from the repository's history."""
+def run_old(request: pytest.FixtureRequest, tmp_path: Path) -> RunOld:
+    """A function that runs a command of RELEASE, or of the test's parameter, from its commit."""
     try:
-        source = unpack_release(RELEASE, tmp_path / "old")
+        source = unpack_release(getattr(request, "param", RELEASE), tmp_path / "old")
     except NoCommitError as error:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
 
@@ -83,6 +84,20 @@ def test_open_incident_is_not_mailed_again_by_two_checks_that_start_at_once(
 
     assert checks == [Checked(status=1, stdout="", stderr="")] * 3
     assert len(read_tables(history)["run"]) == runs + 3
+
+
+@pytest.mark.parametrize("run_old", ["2.0.0"], indirect=True)
+def test_release_of_the_same_format_shares_the_history_and_its_sent_mails(
+    run_old: RunOld, history: HistoryLocation, etcd: EtcdServer, prefix: bytes
+) -> None:
+    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=history)
+    run_old(*checker.list_args())  # the check that starts a history is UNKNOWN
+    mailed = eventually(lambda: run_old(*checker.list_args(*CRON)).stdout, within_s=60)
+
+    checks = [checker.by_cron(*CRON), run_old(*checker.list_args(*CRON)), checker.by_cron(*CRON)]
+
+    assert mailed.startswith("WARNING"), mailed
+    assert checks == [Checked(status=1, stdout="", stderr="")] * 3
 
 
 def test_earlier_release_leaves_a_migrated_history_unchanged(

@@ -25,6 +25,8 @@ LEASE_SUFFIX = re.compile(r"(?<=/)[0-9a-f]{12,16}$")
 SERIAL_NUMBER = re.compile(r"\d{7,}")
 """Busy clients make up names as they run. This is never masked in a finding or a write."""
 WRITES = "writes: "
+LOCK_WRITES = ("release", "revoke", "the lease of")
+REWRITTEN = re.compile(r"refused: (.+) key-rewritten")
 
 Outcome = Counter[str]
 
@@ -55,10 +57,8 @@ def _list_writes(document: Mapping[str, Any]) -> Iterator[str]:
     for refusal in plan.get("refused", ()):
         # The policy allowed this write, or there would be more reasons. The client happened to
         # rewrite its key just after the scan, and the same command will free it another time.
-        # A refusal names no action, so count the strongest.
+        # A refusal names no action, so count only the key, which every action deletes.
         if _format("reasons", refusal["reasons"]) == "key-rewritten":
-            yield f"{WRITES}revoke {refusal['lock']}"
-            yield f"{WRITES}the lease of {refusal['lock']}"
             yield f"{WRITES}key {_format('key', refusal['key'])}"
     for write in (*plan.get("targets", ()), *document.get("entries", ())):
         action, holds = write["action"], write.get("holds") or write.get("locks", ())
@@ -78,7 +78,10 @@ def _list_writes(document: Mapping[str, Any]) -> Iterator[str]:
 
 def writes_more(old: Outcome, new: Outcome) -> bool:
     """Return whether the new release deletes what the old one did not, or in another way."""
-    return any(fact.startswith(WRITES) for fact in new - old)
+    # If only a rewrite saved a lock from the old release, its action is unknown. Allow any.
+    rewritten = (match[1] for match in map(REWRITTEN.fullmatch, old) if match)
+    allowed = Counter(f"{WRITES}{write} {lock}" for lock in rewritten for write in LOCK_WRITES)
+    return any(fact.startswith(WRITES) for fact in new - old - allowed)
 
 
 def _format(field: str, value: Any) -> str:

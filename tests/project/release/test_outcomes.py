@@ -114,7 +114,10 @@ def refusal_of(*kinds):
     ("old", "new", "is_more"),
     [
         (refusal_of("key-rewritten"), plan_of("/a"), False),
+        (refusal_of("key-rewritten"), plan_of("/a", action="release"), False),
+        (plan_of("/a", action="release", replaces_revoke=True), refusal_of("key-rewritten"), False),
         (refusal_of("key-rewritten", "healthy"), plan_of("/a"), True),
+        (refusal_of("healthy", "key-rewritten"), plan_of("/a"), True),
         (refusal_of("healthy"), refusal_of("key-rewritten"), True),
     ],
 )
