@@ -164,7 +164,7 @@ def _open_database(place: HistoryLocation, *, only_reads: bool = False) -> Itera
     database = (
         postgres.connect_read_only(place, len(queries.STEPS))
         if only_reads
-        else postgres.connect(place)
+        else postgres.connect(place, COPY_WAIT_S)
     )
     with closing(database):
         begin = partial(database.transaction, kind, timeout_s=MAX_COPY_S)

@@ -10,10 +10,10 @@ from lockdoctor.history.database.queries import sql
 from lockdoctor.history.retention import MAX_EXPIRED_RUNS_PER_CALL, PruneResult
 
 
-def prune_database(address: DatabaseAddress, keep_s: float) -> PruneResult:
+def prune_database(address: DatabaseAddress, keep_s: float, wait_s: float) -> PruneResult:
     """Delete every run older than `keep_s`. PostgreSQL keeps the space for reuse."""
     deleted = 0
-    with closing(connect(address)) as connection:
+    with closing(connect(address, wait_s)) as connection:
         bytes_before = _used_bytes(connection)
         batch_count = MAX_EXPIRED_RUNS_PER_CALL
         while batch_count:

@@ -57,7 +57,7 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         self._address = address
         self._anchor = clock_anchor
         self._wait_s = wait_s
-        self._connection = _connect_with_backoff(address)
+        self._connection = _connect_with_backoff(address, wait_s)
         self._last_runs = self._run_with_retry(_load_last_runs)
 
     def __exit__(self, *_: object) -> None:
@@ -144,21 +144,21 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         deadline = time.monotonic() + RESTART_S
         while True:
             try:
-                return connect(self._address)
+                return connect(self._address, self._wait_s)
             except HistoryError:  # noqa: PERF203 - few rounds
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(_RECONNECT_PAUSE_S)
 
 
-def _connect_with_backoff(address: DatabaseAddress) -> PostgresConnection:
+def _connect_with_backoff(address: DatabaseAddress, wait_s: float) -> PostgresConnection:
     """Connect, or repeat the last error at once if the server was recently unresponsive."""
     began_at = time.monotonic()
     retry_at, last_error = _unresponsive.get(address, (0.0, ""))
     if began_at < retry_at:
         raise HistoryError(last_error)
     try:
-        return connect(address)
+        return connect(address, wait_s)
     except HistoryError as error:
         if time.monotonic() - began_at > SILENT_S:
             _unresponsive[address] = (time.monotonic() + BACKOFF_S, str(error))

@@ -28,6 +28,7 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.files.safe_writes import state_directory
 from lockdoctor.history.location import resolve_scan_history
+from lockdoctor.history.sqlite_store import LOCK_WAIT_S, choose_lock_wait_s
 from lockdoctor.options.cluster import select_prefixes
 from lockdoctor.scan.prepare import list_connection_sources
 
@@ -122,6 +123,8 @@ class Job(Struct, frozen=True, kw_only=True):
     """This host's name if the history is in PostgreSQL, which hosts can share; otherwise empty."""
     old_id: str = ""
     """The ID under which lockdoctor 0.5.0 stored this command line's state for --changes."""
+    lock_wait_s: float = LOCK_WAIT_S
+    """How long to wait if the history is locked."""
     repeat_s: float = NOTIFY_REPEAT_S
     page_url: str | None = None
 
@@ -157,6 +160,7 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
         history=history,
         fallback=None if flags.no_history else state_directory(environ) / fallback,
         host=_name_host(history),
+        lock_wait_s=choose_lock_wait_s(flags.timeout_s),
         old_id=digest(*(os.fsencode(word or "") for word in old_words)),
     )
 

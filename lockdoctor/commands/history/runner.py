@@ -105,7 +105,7 @@ def _prune_history(limits: PruneFlags, place: HistoryLocation) -> PruneResult:
 
         if limits.max_size is not None:
             raise ConfigError("--max-size only applies to a history file. Use --older-than.")
-        return prune_database(place, keep_s)
+        return prune_database(place, keep_s, LOCK_WAIT_S)
     max_bytes = DEFAULT_MAX_BYTES if limits.max_size is None else limits.max_size
     clock_anchor = SystemClock().read_anchor()
     return prune_file(place, clock_anchor, keep_s=keep_s, max_bytes=max_bytes, wait_s=LOCK_WAIT_S)

@@ -56,6 +56,20 @@ CREATE TABLE IF NOT EXISTS lockdoctor.layout (step BIGINT PRIMARY KEY);
 -- Record that a migration was applied.
 INSERT INTO lockdoctor.layout (step) VALUES (:step);
 
+-- name: lacks_replica_identity
+-- Return a row if a publication has the one table without a primary key. Every DELETE on it fails.
+SELECT 1 FROM pg_class
+WHERE oid = 'pending_finding'::regclass AND relreplident = 'd'
+    AND NOT EXISTS (SELECT 1 FROM pg_index WHERE indrelid = pg_class.oid AND indisprimary)
+    AND EXISTS (
+        SELECT 1 FROM pg_publication JOIN pg_publication_tables USING (pubname)
+        WHERE pubdelete AND schemaname = 'lockdoctor' AND tablename = relname
+    );
+
+-- name: set_replica_identity
+-- Let logical replication identify that table's rows by all of their columns.
+ALTER TABLE pending_finding REPLICA IDENTITY FULL;
+
 -- name: last_runs
 -- Get the ID of each lineage's latest run.
 SELECT id, (SELECT max(run.id) FROM run WHERE lineage_id = lineage.id) AS run_id FROM lineage;

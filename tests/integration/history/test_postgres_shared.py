@@ -16,7 +16,7 @@ from lockdoctor.files.history_location import DatabaseAddress, parse_history_loc
 from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.dialect import translate_for_postgres
 from lockdoctor.history.database.paths import resolve_place
-from lockdoctor.history.database.queries import load_queries
+from lockdoctor.history.database.queries import STEPS, load_queries
 from lockdoctor.history.postgres_retention import prune_database
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
@@ -129,6 +129,57 @@ def test_run_is_blocked_only_by_a_run_on_the_same_cluster(
     assert load_prior_runs_at(place, NOON + 60).runs == 1
 
 
+@pytest.mark.parametrize("wait_s", [0.5, 0.0001], ids=["as in serve", "under 1ms"])
+def test_short_wait_for_a_lock_ends_too(
+    postgres: PostgresServer, place: DatabaseAddress, wait_s: float
+) -> None:
+    """To PostgreSQL, a lock_timeout that is rounded to 0 means no timeout."""
+    with postgres.connection(database(place)) as vacuum, vacuum.transaction():
+        vacuum.execute("SET LOCAL idle_in_transaction_session_timeout = '20s'")  # or a bug hangs
+        vacuum.execute("LOCK TABLE lockdoctor.layout")
+        with pytest.raises(HistoryBusyError, match="locked by another session"):
+            open_history(place, a_clock(), wait_s=wait_s)
+
+
+@pytest.mark.parametrize("has_history", [False, True], ids=["new", "older than the publication"])
+def test_runs_are_stored_and_pruned_under_a_publication_of_all_tables(
+    postgres: PostgresServer, *, has_history: bool
+) -> None:
+    """PostgreSQL refuses to delete from a published table whose rows it cannot identify."""
+    place = postgres.new_history() if has_history else postgres.new_database()
+    postgres.ask("CREATE PUBLICATION everything FOR ALL TABLES", database(place))
+
+    for _ in range(2):
+        stored(place, a_run(holds=[a_hold_seen()]))
+
+    assert prune_database(place, keep_s=0, wait_s=5).deleted_runs == 2
+    layout = postgres.ask("SELECT max(step) FROM lockdoctor.layout", database(place))
+    assert layout == [(len(STEPS),)]
+
+
+@pytest.mark.parametrize(("publish", "needs_owner"), [("insert", False), ("insert, delete", True)])
+def test_role_that_owns_no_table_needs_the_owner_only_if_deletes_are_published(
+    postgres: PostgresServer, place: DatabaseAddress, publish: str, *, needs_owner: bool
+) -> None:
+    name = database(place)
+    postgres.ask(
+        f"""CREATE ROLE cron_{name} LOGIN PASSWORD '{PASSWORD}';
+        GRANT USAGE ON SCHEMA lockdoctor TO cron_{name};
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA lockdoctor TO cron_{name};
+        CREATE PUBLICATION everything FOR ALL TABLES WITH (publish = '{publish}')""",
+        name,
+    )
+    cron = postgres.address(name, f"cron_{name}")
+
+    if needs_owner:
+        with pytest.raises(HistoryError, match="run one check of this version as that role"):
+            stored(cron, a_run())
+        open_history(place, a_clock()).close()
+    stored(cron, a_run())
+
+    assert load_prior_runs_at(cron, NOON + 300).runs == 1
+
+
 def test_read_only_role_can_read_but_not_write(
     postgres: PostgresServer, place: DatabaseAddress
 ) -> None:
@@ -185,7 +236,7 @@ def test_prune_on_request_deletes_every_old_run(
         stored(place, a_run(cluster_id=cluster_id, holds=[a_hold_seen()]))
     postgres.ask("UPDATE lockdoctor.run SET stored_at = 0 WHERE id < 3", database(place))
 
-    pruned = prune_database(place, keep_s=3600)
+    pruned = prune_database(place, keep_s=3600, wait_s=5)
 
     assert (pruned.deleted_runs, pruned.remaining_runs) == (2, 1)
     assert postgres.ask("SELECT id FROM lockdoctor.run", database(place)) == [(3,)]

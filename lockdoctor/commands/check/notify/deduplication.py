@@ -68,7 +68,7 @@ class RecordStore(contextlib.ExitStack):
 
     def __init__(self, job: Job) -> None:
         super().__init__()
-        self._fallback_path = job.fallback
+        self._fallback_path, self._lock_wait_s = job.fallback, job.lock_wait_s
         self._error: HistoryError | None = None
         """
         The error that made the history unusable. Later calls do not retry, which can take seconds.
@@ -83,7 +83,7 @@ class RecordStore(contextlib.ExitStack):
             self._error = error
 
     def _open(self, place: HistoryLocation) -> SqliteHistory | PostgresHistory:
-        history = open_history(place, SystemClock().read_anchor())
+        history = open_history(place, SystemClock().read_anchor(), wait_s=self._lock_wait_s)
         self.callback(history.close)
         return history
 
