@@ -102,7 +102,8 @@ def test_hostile_names_are_escaped_and_bounded_in_length(name):
         lines = render(report)
 
         assert all(line.isprintable() for line in lines)
-        assert len(lines) < (32 if report.cycles else 24)  # a cycle has a step for each lock
+        # A cycle has a step for each lock, and the session behind it has a table.
+        assert len(lines) < (34 if report.cycles else 24)
 
 
 def test_ok_needs_evidence_for_every_lock():
