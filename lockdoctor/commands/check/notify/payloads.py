@@ -108,12 +108,16 @@ def _needs_person(finding: Finding) -> bool:
     Return whether only a person may decide to free a lock. A webhook's receiver may be a program.
 
     A holder that waits for another lock, or did until recently, may be a healthy job that is stuck
-    behind it. In a cycle, no program can tell which lock to free, or how.
+    behind it. In a cycle, no program can tell which lock to free, or how. And `revoke --yes`
+    refuses a lease that has another key, such as a registration.
     """
     verdict, lock = finding
     if lock is None or verdict.kind is VerdictKind.SELF_DEADLOCK:
         return False
-    return lock.cycle is not None or lock.has_waited
+    # A key without a lease may be a waiter's, and then the holder's session is not involved.
+    trace = None if verdict.kind is VerdictKind.ETERNAL_LOCK else lock.holder_trace
+    has_other_key = trace is not None and len(trace.attached_keys) > 1
+    return lock.cycle is not None or lock.has_waited or has_other_key
 
 
 def _sort_worst_first(message: Message) -> list[Change]:

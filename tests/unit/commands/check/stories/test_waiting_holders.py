@@ -95,6 +95,17 @@ def test_holder_that_has_queued_for_a_healthy_job_has_no_revoke_command(incident
     assert notify_webhook(incident) == [(LEAK, None)]
 
 
+def test_leak_whose_session_has_a_registration_has_no_revoke_command(incident, configure):
+    configure(LIMITS)
+    sessions = hold(incident, LEAK, OTHER_LEAK)
+    incident.cluster.put(b"/services/shop-1", b"10.0.0.1:80", sessions[LEAK])
+    run_cron(incident, runs=2)
+
+    commands = dict(notify_webhook(incident))
+
+    assert commands == {LEAK: None, OTHER_LEAK: f"lockdoctor revoke {OTHER_LEAK}"}
+
+
 def test_revoke_command_returns_when_the_grace_period_ends(incident, configure):
     configure(f'{SCOPE}max_hold = "7m"\n')
     sessions = hold(incident, LEAK, OTHER_LEAK)
