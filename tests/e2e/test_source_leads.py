@@ -67,7 +67,10 @@ def test_source_alone_names_the_line_and_its_fix_ends_the_leak(private_etcd, tmp
             f"Code: {STOCK}:{line_of('// Reserve')} Reserve can return at line"
             f" {line_of('return errSoldOut')} without Release {STOCK}:"
         ) in text
-        assert "Restock release is deferred; a hang keeps the lock Fix: in Reserve, " in text
+        assert (
+            "Restock release is deferred; a hang keeps the lock Fix: if it leaked in Reserve, "
+            in text
+        )
     apply_fix(source / STOCK, re.search("Fix: (.*?) restart", scanned)[1])
 
     with serving(source, private_etcd, "/fixed") as address, ThreadPoolExecutor() as pool:

@@ -53,6 +53,7 @@ from lockdoctor.output.messages.findings import underlying_leak
 CODE, STACK, FIX = "Code", "Stack", "Fix"
 
 _NO_CODE = CodeList()
+_LEAKED_STATES = (CreatorState.RETURNED, CreatorState.PARKED)
 
 _Lead = CodeLead | CodeCallers | CodeMentions
 Fixable = LeakingCode | CodeLead
@@ -85,7 +86,13 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     if waits:  # a creator that is in Lock would be listed twice
         stacks = (it for it in listed.stacks if it.basis is StackBasis.FUNCTION)
         listed = replace(listed, stacks=tuple(stacks))
-    lines = list_lines(listed, root, restart) or list(_creator_lines(finding))
+    # Other locks, and other functions, share this code. Only a stack shows which hold it leaked.
+    is_shared = finding.lock is not None and (is_brief or len(listed.places) > 1)
+    is_confirmed = isinstance(answer, LeakingCode) and answer.creator in _LEAKED_STATES
+    is_doubtful = is_shared and not is_confirmed
+    lines = list_lines(listed, root, restart, is_doubtful=is_doubtful) or list(
+        _creator_lines(finding)
+    )
     return [*lines, *(HolderLine(STACK, text) for text in waits)]
 
 
@@ -106,13 +113,16 @@ def _choose_example(finding: Finding, report: Report) -> Finding:
     return finding
 
 
-def list_lines(listed: CodeList, root: str, restart: str = "") -> list[HolderLine]:
+def list_lines(
+    listed: CodeList, root: str, restart: str = "", *, is_doubtful: bool = False
+) -> list[HolderLine]:
     """
     Return the lines for a list of places.
 
     Args:
         root: The directory of --source.
         restart: Sentences to put after the fix, with a leading space.
+        is_doubtful: Whether to word the fix as a condition, because the hold may be healthy.
     """
     shown, hidden = split_places(listed.places, MAX_DETAILED_PLACES)
     places = [replace(place, file=_format_path(place.file, root)) for place in shown]
@@ -126,6 +136,8 @@ def list_lines(listed: CodeList, root: str, restart: str = "") -> list[HolderLin
     lines += _stack_lines(listed)
     if listed.fix:
         where = f"in {listed.fixed_function}, " if listed.places[1:] else ""
+        if is_doubtful:
+            where = f"if it leaked in {listed.fixed_function}, "
         lines.append(HolderLine(FIX, safe(where + listed.fix) + restart))
     return lines
 

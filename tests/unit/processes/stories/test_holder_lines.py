@@ -5,7 +5,7 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, StillRunning
+from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, CreatorState, StillRunning
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.processes import (
@@ -16,6 +16,7 @@ from lockdoctor.core.evidence.processes import (
 )
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     is_holder_known,
@@ -235,6 +236,18 @@ def test_no_fix_and_no_request_for_source_once_the_source_has_answered(answer):
 
     assert [label for label, _ in lines(report)] == ["Holder", "Code"]
     assert not any("--source" in step.command for step in next_steps(report))
+
+
+@pytest.mark.parametrize(
+    ("creator", "start"),
+    [(CreatorState.RETURNED, "add `defer"), (CreatorState.UNKNOWN, "if it leaked in request, add")],
+)
+def test_fix_beside_other_locks_is_a_condition_unless_a_stack_confirms_it(creator, start):
+    report = with_code_lists(with_evidence(leaking_code(creator=creator)))
+
+    *_, fix = Block(report.located_findings[0], report, is_brief=True).code
+
+    assert fix.text.startswith(start)
 
 
 def test_an_address_is_never_the_program_to_restart():

@@ -89,7 +89,7 @@ def test_places_that_fit_equally_well_are_ordered_by_their_release():
 
     assert functions(report) == list(RELEASES)
     assert all(RELEASES[place.function][1] in place.fact for place in places(report))
-    assert code_lines(report)[1].text.startswith("in finding, ")
+    assert code_lines(report)[1].text.startswith("if it leaked in finding, ")
 
 
 @pytest.mark.parametrize("release", [name for name in RELEASES if name != "finding"])
