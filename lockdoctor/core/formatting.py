@@ -182,6 +182,12 @@ def clock_time(at: float) -> str:
     return f"{_to_datetime(at):%H:%M:%S}"
 
 
+def format_future_time(at: float, now: float) -> str:
+    """Format a time that is still to come, with its date unless it is today."""
+    is_today = _to_datetime(at).date() == _to_datetime(now).date()
+    return format_time(at) if is_today else f"{format_timestamp(at)} {zone_label()}"
+
+
 def format_past_time(at: float, now: float) -> str:
     """
     Format the time by which something had happened, rounding up.

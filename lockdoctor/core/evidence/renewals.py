@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from lockdoctor.core.evidence.coverage import reason_text
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.formatting import at_most, count, duration, format_time, lower_bound
+from lockdoctor.core.formatting import at_most, count, duration, format_future_time, lower_bound
 from lockdoctor.core.locks.leases import NoSampleReason
 
 
@@ -35,10 +35,11 @@ class NotRenewed(Evidence, frozen=True, tag="not-renewed"):
     """The latest time at which the lease expires unless it is renewed, in POSIX seconds."""
 
     def sentence(self) -> str:
+        when = format_future_time(self.ends_at, self.ends_at - self.remaining_s)
         return (
             f"No keepalive for {lower_bound(self.unrenewed_for_s)}"
             f" (TTL {duration(self.granted_s)}). The"
-            f" lease expires by {format_time(self.ends_at)} unless it is renewed."
+            f" lease expires by {when} unless it is renewed."
         )
 
 
@@ -132,7 +133,8 @@ class SlowByDesign(Evidence, frozen=True, tag="slow-by-design"):
         ttl = duration(self.granted_s)
         if self.ends_at is None:
             return f"These clients renew their lease (TTL {ttl}) only every few hours."
-        return f"These clients never renew. The {ttl} lease expires by {format_time(self.ends_at)}."
+        when = format_future_time(self.ends_at, self.ends_at - self.granted_s)
+        return f"These clients never renew. The {ttl} lease expires by {when}."
 
 
 class Quarantined(Evidence, frozen=True, tag="quarantined"):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, islice, takewhile
 
-from lockdoctor.core.formatting import duration, format_time
+from lockdoctor.core.formatting import duration, format_future_time
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
 from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
@@ -287,7 +287,8 @@ def _steps_at_limit(report: Report) -> Iterator[Step]:
         if lock.verdict.undetermined_reason is UndeterminedReason.LIMIT_NOT_PASSED
     ]
     if decided_at := find_limit_time(before_limit, report):
-        yield Step(f"Scan again after {format_time(decided_at)}", rescan_command(report))
+        when = format_future_time(decided_at, report.ended_at)
+        yield Step(f"Scan again after {when}", rescan_command(report))
     elif before_limit:  # without a history, one scan has to outlast the limit
         limit_s = max(lock.max_hold_s or 0.0 for lock in before_limit)
         window = {"--window": duration(limit_s + DEFAULT_WINDOW_S)}

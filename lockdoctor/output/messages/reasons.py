@@ -34,8 +34,8 @@ from lockdoctor.core.formatting import (
     at_most,
     count,
     duration,
+    format_future_time,
     format_hold_time,
-    format_time,
     lower_bound,
     safe,
     times,
@@ -200,7 +200,8 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
             lasted = f"3 previous holds lasted {lower_bound(reason.longest_s)}"
             return f"not unusually long: {lasted}. {RESTART_LOOKS_THE_SAME}"
         case WithinLimit() if lock.age and lock.age.at_most_s is not None:
-            until = format_time(report.ended_at + reason.limit_s - lock.age.at_most_s)
+            left_s = reason.limit_s - lock.age.at_most_s
+            until = format_future_time(report.ended_at + left_s, report.ended_at)
             but = f", but {explain_blocking(lock)}" if lock.gave_up_count else ""
             return f"within its limit of {duration(reason.limit_s)} until {until}{but}"
         case Renewed():

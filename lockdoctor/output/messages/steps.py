@@ -18,7 +18,7 @@ from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.coverage import Privilege
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
-from lockdoctor.core.formatting import format_time
+from lockdoctor.core.formatting import format_future_time
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.model.verdict import (
@@ -451,7 +451,7 @@ def scan_at_limit(finding: Finding, report: Report) -> Step | None:
     lock = finding.lock
     if not (lock and lock.held_s and (decided_at := find_limit_time([lock], report))):
         return None
-    label = f"Look again after {format_time(decided_at)}"
+    label = f"Look again after {format_future_time(decided_at, report.ended_at)}"
     return Step(
         label, commands.show_command(lock.lock, report.user_flags), "it is then over the limit"
     )

@@ -1,5 +1,6 @@
 """A job that blocks others stops warning once a [[lock]] declares it by name."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -73,3 +74,11 @@ def test_job_over_its_limit_is_leaked(incident):
     assert incident.status == 1
     assert "declared job" not in screen
     assert len(revoke_steps(screen)) == 1
+
+
+@pytest.mark.parametrize(("limit", "has_date"), [("1d", True), ("10m", False)])
+def test_time_to_look_again_has_its_date_unless_it_is_today(incident, limit, has_date):
+    screen = incident.run(f"scan /jobs/ --max-hold {limit}")
+
+    when = re.search(r"Look again after (\d{4}-\d\d-\d\d )?\d\d:\d\d:\d\d", screen)
+    assert bool(when[1]) is has_date
