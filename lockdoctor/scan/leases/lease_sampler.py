@@ -280,7 +280,8 @@ class LeaseSampler:
         # Before sampling begins, all leases share one due time, which keeps the queue cheap.
         at = self._clock.now() if self.began_at else 0.0
         # In a continuous scan, a recent sample from an earlier run postpones the first one.
-        if self._resampling and lease_id not in self.samples:
+        # An awaited lease is not postponed, because no report can be built without its sample.
+        if self._resampling and not wait and lease_id not in self.samples:
             at = self._resample_at(self._prior_samples.get(lease_id, ())) or at
         self._schedule(lease_id, at, wait=wait)
 

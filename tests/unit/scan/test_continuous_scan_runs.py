@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from functools import partial
 from itertools import pairwise
 
 import pytest
@@ -47,6 +48,21 @@ def test_reports_go_on_while_a_new_run_has_no_sample_due(tmp_path) -> None:
     assert longest_gap_s(reports) < MAX_REPORT_GAP_S
     assert reports[-1].lookups == 0  # the second run reports from the first one's samples
     assert reports[0].lookups == 1  # the first run has to wait for its own
+
+
+def test_reports_go_on_when_a_lock_passes_to_a_lease_that_only_the_history_knows(tmp_path) -> None:
+    scenario = Scenario(tmp_path)
+    cluster, earlier = scenario.cluster, scenario.lock(ttl_s=590)
+    cluster.put(b"/services/worker", lease_id=earlier.lease_id)
+    scenario.serve(2.0, UNVIEWED, mode=ScanMode.SERVE)
+    cluster.delete(earlier.key)
+    cluster.stop_renewing(scenario.lock(ttl_s=10).lease_id)
+    scenario.later(3.0, partial(cluster.put, earlier.key, lease_id=earlier.lease_id))
+
+    reports = scenario.serve(25.0, UNVIEWED, mode=ScanMode.SERVE)
+
+    assert reports[-1].ended_at == pytest.approx(cluster.now, abs=MAX_REPORT_GAP_S)
+    assert longest_gap_s(reports) < MAX_REPORT_GAP_S
 
 
 @pytest.mark.slow
