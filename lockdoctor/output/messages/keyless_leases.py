@@ -28,7 +28,7 @@ _STATES = {
 
 def summarize_keyless_leases(report: Report) -> str:
     """Describe the number, TTL and growth of keyless leases; "" if few or already a finding."""
-    may_be_sessions = _may_be_sessions(report)
+    may_be_sessions = may_be_leaked_sessions(report)
     if not (may_be_sessions or has_many_keyless_leases(report)):
         return ""
     kinds = Counter(session.verdict.kind for session in report.sessions)
@@ -69,10 +69,14 @@ def has_many_keyless_leases(report: Report) -> bool:
 def are_keyless_leases_growing(report: Report) -> bool:
     """Return whether the number of keyless leases has grown since an earlier scan."""
     before = report.previous_keyless_count
-    return before is not None and len(report.sessions) > before.leases and _may_be_sessions(report)
+    return (
+        before is not None
+        and len(report.sessions) > before.leases
+        and may_be_leaked_sessions(report)
+    )
 
 
-def _may_be_sessions(report: Report) -> bool:
+def may_be_leaked_sessions(report: Report) -> bool:
     """Return whether there is no session finding yet, but enough live keyless leases for one."""
     if _has_session_finding(report):
         return False

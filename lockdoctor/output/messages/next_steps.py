@@ -24,7 +24,10 @@ from lockdoctor.output.messages.code_lines import find_code_answer
 from lockdoctor.output.messages.cycle_steps import list_cycle_steps
 from lockdoctor.output.messages.findings import brief_title, underlying_leak
 from lockdoctor.output.messages.holder import has_searched, is_holder_known, keepalive_process_lines
-from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
+from lockdoctor.output.messages.keyless_leases import (
+    are_keyless_leases_growing,
+    may_be_leaked_sessions,
+)
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_waited
 from lockdoctor.output.messages.stack_steps import add_stack_steps
@@ -33,6 +36,7 @@ from lockdoctor.output.messages.steps import (
     DEFAULT_WINDOW_S,
     Purpose,
     Step,
+    end_sessions,
     find_code,
     find_holder,
     find_limit_time,
@@ -93,9 +97,12 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     if has_several and (in_cycles := [lock for block in blocks for lock in block.cycle_locks]):
         own = list_cycle_steps(in_cycles, report)
         steps = _merge_steps(own, steps) if blocks[0].cycle_locks else _merge_steps(steps, own)
-    return add_tracing_steps(
-        _add_session_steps(steps, blocks), report, blocks, partial(rescan_command, report)
-    )
+    steps = _add_session_steps(steps, blocks)
+    # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
+    # remain, and the user may only now be following the step that finds their process.
+    if report.local_processes and may_be_leaked_sessions(report):
+        steps += end_sessions([session.trace.lease_id for session in report.sessions], report)
+    return add_tracing_steps(steps, report, blocks, partial(rescan_command, report))
 
 
 def _add_session_steps(steps: Sequence[Step], blocks: Sequence[Block]) -> list[Step]:

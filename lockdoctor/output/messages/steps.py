@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 import math
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import dropwhile, groupby
 from typing import NamedTuple
 
@@ -20,6 +20,7 @@ from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.formatting import format_future_time
 from lockdoctor.core.locks.hand_made import has_leader_word
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.model.verdict import (
     RESTART_COST,
@@ -220,8 +221,16 @@ def find_process(report: Report) -> Step:
 
 
 def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
+    """Return the steps that end a session leak, or else the search for its process."""
+    # A dump or a capture names the process too, but `revoke` needs its PID.
+    is_found = report.local_processes is not None and is_holder_known(finding, report)
+    steps = end_sessions(finding.verdict.leases, report)
+    return steps or ([] if is_found else [find_process(report)])
+
+
+def end_sessions(leases: Collection[LeaseId], report: Report) -> list[Step]:
     """
-    Return the steps that end a session leak: one for each process, or else the search for them.
+    Return a `revoke` for each local process that keeps several keyless leases alive.
 
     Keyless leases belong to no prefix. Without --pid, `revoke` could end another service's idle
     session, so no step suggests that.
@@ -229,13 +238,11 @@ def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
     user_flags, prefixes = report.user_flags.for_several_locks(), list_repeated_prefixes(report)
     note = "on the scanned host, as root" if user_flags.is_portable else "here, as root"
     steps = []
-    for pid in list_leaking_pids(report, finding.verdict.leases)[:MAX_LISTED]:
+    for pid in list_leaking_pids(report, leases)[:MAX_LISTED]:
         flags: Flags = {"--sessions": True, "--pid": pid}
         command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
         steps.append(Step("If they are not a pool", command, note, purpose=Purpose.REVOKE))
-    # A dump or a capture names the process too, but `revoke` needs its PID.
-    is_found = report.local_processes is not None and is_holder_known(finding, report)
-    return steps or ([] if is_found else [find_process(report)])
+    return steps
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:

@@ -82,3 +82,15 @@ def test_time_to_look_again_has_its_date_unless_it_is_today(incident, limit, has
 
     when = re.search(r"Look again after (\d{4}-\d\d-\d\d )?\d\d:\d\d:\d\d", screen)
     assert bool(when[1]) is has_date
+
+
+@pytest.mark.parametrize(("table", "status"), [("name", 0), ("pattern", 1)])
+def test_job_without_keepalives_is_also_declared_only_by_name(incident, table, status):
+    incident.lock("/batch/export", incident.cluster.grant(7200))
+    incident.lock("/batch/export")
+    target = "/batch/export" if table == "name" else "/batch/*"
+    incident.cluster.clock.advance(120)
+
+    scan(incident, f'[[lock]]\n{table} = "{target}"\nmax_hold = "1h"\n', "scan /batch/")
+
+    assert incident.status == status

@@ -59,6 +59,21 @@ def test_each_process_with_three_sessions_has_a_step_and_one_with_two_has_none()
     ]
 
 
+@pytest.mark.parametrize(("session_count", "has_step"), [(9, False), (10, True)])
+def test_sessions_that_only_a_note_counts_have_a_step_once_their_process_is_known(
+    session_count, has_step
+):
+    report = sampled(lambda cluster: [cluster.session(15) for _ in range(session_count)])
+    leases = frozenset(session.trace.lease_id for session in report.sessions)
+    process = LocalProcess(pid=7, program="orders", user="app", leases=leases)
+
+    steps = commands(replace(report, local_processes=(process,)))
+
+    assert not report.findings
+    assert ("lockdoctor revoke --prefix /my-lock/ --sessions --pid 7" in steps) is has_step
+    assert not any("--sessions" in step for step in commands(report))
+
+
 def test_process_that_only_a_dump_names_is_searched_for_its_pid():
     report = leak_beside([])
     dump = a_process(counts=goroutine_counts(argument_values=report.session_verdicts[0].leases))
