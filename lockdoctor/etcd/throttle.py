@@ -97,16 +97,18 @@ class ConcurrencyLimit:
         self._was_slow = False
         self._begin_round()
 
-    def record_response(self, took_s: float, *, was_full: bool) -> None:
+    def record_response(self, took_s: float, busy_s: float = 0.0, *, was_full: bool) -> None:
         """
         Record a response's latency, and resize the window if a round is complete.
 
         Args:
+            busy_s: How much of `took_s` this thread spent computing, mostly on other lookups. That
+                is no sign of a slow etcd, and a burst alone takes longer than SLOW_MARGIN_S.
             was_full: Whether the window was holding back more lookups.
         """
         self._best_s = min(self._best_s, took_s)
         self._response_count += 1
-        self._total_latency_s += took_s
+        self._total_latency_s += max(0.0, took_s - busy_s)
         self._was_full |= was_full
         if self._response_count >= self.size:
             self._end_round()

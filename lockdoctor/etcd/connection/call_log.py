@@ -8,10 +8,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 import grpc
-import grpc.aio
 
 from lockdoctor.etcd.connection.endpoints import Endpoint
 from lockdoctor.etcd.connection.errors import one_line
@@ -31,7 +31,7 @@ def is_logging() -> bool:
 
 @contextmanager
 def logged_call(method: str, endpoint: Endpoint) -> Iterator[None]:
-    """Log the outcome and duration of the call made in this block, if logging is on."""
+    """Log the outcome and duration of the request in this block, if logging is on."""
     if not is_logging():
         yield
         return
@@ -39,9 +39,6 @@ def logged_call(method: str, endpoint: Endpoint) -> Iterator[None]:
     outcome = "OK"
     try:
         yield
-    except grpc.aio.AioRpcError as error:
-        outcome = error.code().name
-        raise
     except asyncio.CancelledError:
         outcome = grpc.StatusCode.CANCELLED.name
         raise
@@ -49,10 +46,7 @@ def logged_call(method: str, endpoint: Endpoint) -> Iterator[None]:
         outcome = type(error).__name__
         raise
     finally:
-        if method == _LOOKUP_METHOD and (summary := _lookup_log.get()):
-            summary.add(endpoint, outcome)
-        else:
-            _log_call(method, endpoint, outcome, started_at)
+        _log_call(method, endpoint, outcome, started_at)
 
 
 def logged_channel(channel: Any, endpoint: Endpoint) -> Any:
@@ -68,9 +62,14 @@ class LookupLog:
         self._started_at = _now()
         self._status_counts: dict[Endpoint, Counter[str]] = {}
 
-    def collect(self) -> None:
-        """Count the current task's lookups here from now on, instead of logging each."""
-        _lookup_log.set(self)
+    @contextmanager
+    def collecting(self) -> Iterator[None]:
+        """Count the lookups that this block and its tasks start, instead of logging each."""
+        token = _lookup_log.set(self)
+        try:
+            yield
+        finally:
+            _lookup_log.reset(token)
 
     def add(self, endpoint: Endpoint, outcome: str) -> None:
         """Count one lookup by its endpoint and outcome."""
@@ -91,29 +90,29 @@ class _LoggedChannel:
         self._endpoint = endpoint
 
     def unary_unary(self, path: str, **serializers: Any) -> Callable[..., Any]:
-        call = self._channel.unary_unary(path, **serializers)
-
-        async def logged(request: Any, **options: Any) -> Any:
-            with logged_call(_method_name(path), self._endpoint):
-                return await call(request, **options)
-
-        return logged
+        return partial(
+            self._start, _method_name(path), self._channel.unary_unary(path, **serializers)
+        )
 
     def stream_stream(self, path: str, **serializers: Any) -> Callable[..., Any]:
-        """Create a streaming call that is logged when it ends."""
-        start = self._channel.stream_stream(path, **serializers)
+        return partial(
+            self._start, _method_name(path), self._channel.stream_stream(path, **serializers)
+        )
 
-        def logged(**options: Any) -> Any:
-            started_at = _now()
-            call = start(**options)
-            call.add_done_callback(
-                lambda done: _log_call(
-                    _method_name(path), self._endpoint, _stream_status(done), started_at
-                )
-            )
-            return call
+    def _start(self, method: str, start: Callable[..., Any], *request: Any, **options: Any) -> Any:
+        """Start a call that is logged, or counted in the lookups' summary, when it ends."""
+        started_at = _now()
+        summary = _lookup_log.get() if method == _LOOKUP_METHOD else None
 
-        return logged
+        def log(done: Any) -> None:
+            if summary:
+                summary.add(self._endpoint, _status_name(done))
+            else:
+                _log_call(method, self._endpoint, _status_name(done), started_at)
+
+        call = start(*request, **options)
+        call.add_done_callback(log)
+        return call
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._channel, name)
@@ -127,9 +126,9 @@ def _method_name(path: str) -> str:
     return path.rpartition(".")[2]  # /etcdserverpb.KV/Range becomes KV/Range
 
 
-def _stream_status(call: Any) -> str:
-    """Return the name of a finished stream's status code."""
-    # code() is a coroutine, but this runs in a callback that cannot await. The stream has finished,
+def _status_name(call: Any) -> str:
+    """Return the name of a finished call's status code."""
+    # code() is a coroutine, but this runs in a callback that cannot await. The call has finished,
     # so stepping the coroutine once gives its result.
     coroutine = call.code()
     try:

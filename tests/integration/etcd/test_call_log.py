@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import logging
 import os
@@ -20,7 +19,7 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.connection.call_log import LOG, logged_channel
 from lockdoctor.etcd.connection.endpoints import Endpoint, parse_endpoint
-from lockdoctor.etcd.protos import rpc
+from lockdoctor.etcd.protos import build_stub, rpc
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -190,20 +189,16 @@ def test_denied_call_logs_only_its_grpc_status(
     assert "reader" not in caplog.text
 
 
-def test_password_in_an_endpoint_url_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+def test_password_in_an_endpoint_url_is_not_logged(
+    etcd: EtcdServer, caplog: pytest.LogCaptureFixture
+) -> None:
 
     async def scenario() -> None:
-        async def answers(*_: object, **__: object) -> int:
-            await asyncio.sleep(0)
-            return 7
-
-        class Channel:
-            def unary_unary(self, *_: object, **__: object) -> object:
-                return answers
-
+        # The endpoint only labels the log's lines. The channel decides where the call goes.
         endpoint = Endpoint("https://ops:hunter2@10.0.0.1:2379", "10.0.0.1", 2379, uses_tls=True)
-        ask = logged_channel(Channel(), endpoint).unary_unary("/etcdserverpb.KV/Range")
-        assert await ask(rpc.RangeRequest(key=b"secret"), metadata=[("token", "hunter2")]) == 7
+        async with grpc.aio.insecure_channel(etcd.address) as channel:
+            ask = build_stub("KV", logged_channel(channel, endpoint)).Range
+            await ask(rpc.RangeRequest(key=b"secret"), metadata=[("secret", "hunter2")])
 
     with caplog.at_level(logging.INFO, logger=LOG.name):
         run(scenario())

@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 import pytest
 
-from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason, hex_id
 from lockdoctor.errors import ClusterTimeoutError
 from lockdoctor.etcd.client import EtcdCluster, connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -262,6 +262,43 @@ def test_concurrent_reads_are_independent() -> None:
     run(scenario(), within_s=30)
 
 
+def test_slow_consumer_does_not_widen_the_timestamps_of_samples() -> None:
+    class SkippingClock(SystemClock):
+        skipped_s = 0.0
+
+        def now(self) -> float:
+            return super().now() + self.skipped_s
+
+    async def scenario() -> None:
+        clock, member, ids = SkippingClock(), MockMember(), IDS[:INITIAL_IN_FLIGHT]
+        async with (
+            serving(member) as address,
+            await connect(ConnectionSettings(endpoints=(address,)), clock) as cluster,
+        ):
+            idle_count = len(asyncio.all_tasks())  # each call has a task, here and in the member
+            samples = cluster.read_leases(ids, with_keys=False)
+            first = await samples.__anext__()
+            await eventually(lambda: len(asyncio.all_tasks()) <= idle_count, within_s=10)
+            resumed_at = clock.now()
+            clock.skipped_s = 3600
+            rest: list[Any] = [sample async for sample in samples]
+        assert_complete([first, *rest], ids)
+        assert max(sample.answered_at for sample in rest) <= resumed_at
+
+    run(scenario(), within_s=30)
+
+
+def test_failed_lookup_names_its_lease() -> None:
+    class Member(MockMember):
+        async def on_lookup(self, lookup: Any, context: Any) -> None:
+            if IDS[3] == lookup.ID:
+                await context.abort(grpc.StatusCode.DATA_LOSS, "odd")
+
+    (failed,) = (result for result in read_from(Member()) if isinstance(result, FailedSample))
+
+    assert f"look up lease {hex_id(IDS[3])}" in str(failed.reason)
+
+
 def test_canceled_read_gives_up_its_lookups_and_keeps_the_connection() -> None:
     """Ctrl-C cancels a read that hangs."""
 
@@ -275,6 +312,25 @@ def test_canceled_read_gives_up_its_lookups_and_keeps_the_connection() -> None:
             member.hanging.clear()
             assert_complete(await read(cluster))
             assert reading.cancelled()
+
+    run(scenario(), within_s=30)
+
+
+@pytest.mark.etcd
+def test_successful_lookup_needs_no_task_besides_that_of_grpc(etcd: EtcdServer) -> None:
+    """With a second task each, two cores cannot sample 100,000 leases within a check's timeout."""
+    task_count = 0
+
+    def create_task(loop: Any, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+        nonlocal task_count
+        task_count += 1
+        return asyncio.Task(coroutine, loop=loop, **options)
+
+    async def scenario() -> None:
+        async with connected(etcd.endpoint) as cluster:
+            asyncio.get_running_loop().set_task_factory(create_task)
+            assert len(await read(cluster)) == len(IDS)
+            assert task_count <= len(IDS)
 
     run(scenario(), within_s=30)
 

@@ -85,6 +85,25 @@ def test_small_latency_increase_does_not_shrink_the_limit(took_s: float, more_s:
     assert answer(window, took_s + more_s, 20) >= INITIAL_IN_FLIGHT
 
 
+@pytest.mark.parametrize(("waited_s", "is_slow"), [(0.0059, False), (0.0061, True)])
+@pytest.mark.parametrize("busy_s", [0.0, 0.03])
+def test_only_the_time_spent_waiting_makes_a_response_slow(
+    waited_s: float, busy_s: float, *, is_slow: bool
+) -> None:
+    window = ConcurrencyLimit()
+    size = answer(window, 0.001)
+    for _ in range(size):
+        window.record_response(waited_s + busy_s, busy_s, was_full=False)
+    assert window.size == (size // 2 if is_slow else size)
+
+
+def test_own_work_does_not_make_a_distant_member_seem_near() -> None:
+    window = ConcurrencyLimit()
+    for _ in range(window.size):
+        window.record_response(0.05, 0.049, was_full=True)
+    assert answer(window, 0.05, 10) == MAX_IN_FLIGHT
+
+
 def test_unused_limit_does_not_grow() -> None:
     """If the rate limiter allows fewer requests, the member's capacity is unknown."""
     window = ConcurrencyLimit()

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import time
+from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
+import grpc.aio
 import pytest
 
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
@@ -14,7 +19,8 @@ from lockdoctor.errors import (
     ClusterTimeoutError,
     ClusterUnreachableError,
 )
-from lockdoctor.etcd.connection.connection import Connection, Method, Response
+from lockdoctor.etcd.connection.connection import Attempt, Connection, KeyRange
+from lockdoctor.etcd.connection.errors import rpc_error
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.throttle import MAX_IN_FLIGHT
 from lockdoctor.etcd.ttl_batch import MAX_TIMEOUTS, LeaseReader
@@ -31,23 +37,34 @@ class ScriptedConnection(Connection):
         self.outstanding: list[int] = []
         self.answers_in_s = 0.01
         self._outstanding = 0
-        self._fake_clock = clock
+        self._clock = clock
         self._errors = errors
 
-    async def call(self, method: Method, request: Any, what: str) -> Response:
-        """Respond after a delay."""
-        del method
-        asked_at = self._fake_clock.now()
+    def new_attempt(self, purpose: str, keys: KeyRange | None = None) -> Attempt:
+        member: Any = SimpleNamespace(endpoint=SimpleNamespace(text="scripted"))
+        return Attempt(1, member, None, math.inf, purpose, keys)
+
+    def bind(self, *_: Any) -> Callable[[Any], Any]:  # type: ignore[override]  # needs neither
+        return lambda request: asyncio.ensure_future(self._respond(request))
+
+    def require_cluster(self, *_: Any) -> None:  # type: ignore[override]  # there is one cluster
+        pass
+
+    async def next_attempt(self, _attempt: Attempt, error: grpc.aio.AioRpcError) -> Attempt:
+        """Give up with the scripted error."""
+        assert error.__cause__
+        raise error.__cause__
+
+    async def _respond(self, request: Any) -> Any:
         self._outstanding += 1
         self.most_outstanding = max(self.most_outstanding, self._outstanding)
         self.outstanding.append(self._outstanding)
-        await self._fake_clock.sleep(self.answers_in_s)
+        await self._clock.sleep(self.answers_in_s)
         self._outstanding -= 1
         error = self._errors.get(request.ID) or (self._errors.get(0) if request.keys else None)
         if error is not None:
-            raise error
-        message = rpc.LeaseTimeToLiveResponse(TTL=5, grantedTTL=10, keys=[b"b", b"a"])
-        return Response(asked_at, self._fake_clock.now(), message, what)
+            raise rpc_error(grpc.StatusCode.UNKNOWN, "") from error
+        return rpc.LeaseTimeToLiveResponse(TTL=5, grantedTTL=10, keys=[b"b", b"a"])
 
 
 def read(errors: dict[int, ClusterError], ids: range, rate: float = 1e9) -> list[Any]:
@@ -85,14 +102,41 @@ def test_concurrency_drops_while_responses_are_slow_and_recovers() -> None:
         answered = 0
         async for _ in reader.read(map(LeaseId, range(1, 9000)), with_keys=False):
             answered += 1
-            connection.answers_in_s = 0.1 if 1000 < answered < 2000 else 0.01
+            # So slow that the test's own CPU time, which is subtracted, makes no difference.
+            connection.answers_in_s = 10 if 1000 < answered < 2000 else 0.01
         assert answered == 8999
         return connection
 
     outstanding = run(scenario()).outstanding
     assert max(outstanding[800:1000]) == MAX_IN_FLIGHT
-    assert max(outstanding[1940:1990]) <= 4
+    assert max(outstanding[1600:1650]) <= 4
     assert max(outstanding[8000:]) == MAX_IN_FLIGHT
+
+
+def test_own_work_on_other_lookups_does_not_hold_concurrency_back() -> None:
+    """Sending a full window takes 51ms, which would be far too slow a response from etcd."""
+    delay_s = 0.0002
+    clock = FakeClock()
+
+    class Delaying(ScriptedConnection):
+        async def _respond(self, request: Any) -> Any:
+            done_cpu_s = time.thread_time() + delay_s
+            while time.thread_time() < done_cpu_s:
+                pass
+            clock.advance(delay_s)
+            return await super()._respond(request)
+
+    connection = Delaying(clock, {})
+    connection.answers_in_s = 0.001
+
+    async def scenario() -> None:
+        reader = LeaseReader(connection, clock, 1e9)
+        async for _ in reader.read(map(LeaseId, range(1, 1500)), with_keys=False):
+            pass
+
+    run(scenario())
+
+    assert connection.most_outstanding == MAX_IN_FLIGHT
 
 
 def test_lease_is_sampled_without_keys_when_keys_are_denied() -> None:
