@@ -29,6 +29,7 @@ from tests.benchmarks.figures import Spread
 from tests.benchmarks.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured
 from tests.benchmarks.writes import (
+    grant_leases,
     join_queue,
     leak_locks,
     put_data,
@@ -53,6 +54,7 @@ QUICK = f"--window 0 --no-history {LONG}"
 CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
 """The minutes at which cron runs each check."""
 ALL_SUSPECT = r"{0:,} leases may be orphaned"
+NOT_STOPPED = r"(?s)^(?!.*stopped by).* lookups={0};"
 LATER = Path(__file__).with_name("later.py")
 SERVED = Path(__file__).with_name("served.py")
 
@@ -135,6 +137,11 @@ WORKS = {
             Job("first check", f"{CHECK} {LONG}", " lookups={0};"),
         ],
     ),
+    "timeout": Work(
+        (100_000,),
+        _locks,
+        [Job("first check", f"check /bench/ --history HISTORY {LONG}", NOT_STOPPED)],
+    ),
     "commands": Work(
         (10_000, 100_000),
         _locks,
@@ -151,6 +158,17 @@ WORKS = {
                 r"{0:,}\s+unknown",
             ),
             Job("serve", f"serve /bench/ --no-history {LONG}", r"lockdoctor_held.* {0}\.0"),
+        ],
+    ),
+    "sessions": Work(
+        (10_000, 100_000),
+        lambda address, size, _: grant_leases(address, size),
+        [
+            Job(
+                "revoke --sessions",
+                f"revoke --sessions -p /bench/ --dry-run {QUICK} --timeout {TIMEOUT}",
+                "Nothing to revoke",
+            )
         ],
     ),
     "renewed": Work(
@@ -283,12 +301,12 @@ def _python(checkout: Path, *args: str) -> Usage:
 
 def cells(job: str, usages: Rounds, tenth: Rounds, before: Path | None) -> Iterator[str]:
     """
-    Yield a table row: CPU, memory, CPU relative to each bound, growth, and the `before` result.
+    Yield a table row: times, memory, CPU relative to each bound, growth, and the `before` result.
 
     Growth compares with `tenth`, the results at a tenth of the size; 1 means linear.
     """
     ours = RunSpread.of(usages[job, ROOT])
-    yield from (f"{ours.cpu_s:.2f}", f"{ours.peak_mb.median:.0f}")
+    yield from (f"{ours.seconds.median:.2f}", f"{ours.cpu_s:.2f}", f"{ours.peak_mb.median:.0f}")
     for limit in LIMITS:
         pairs = zip(usages[job, ROOT], usages.get((limit, ROOT), ()), strict=False)
         ratios = [own.cpu_s / bound.cpu_s for own, bound in pairs if job not in LIMITS]
@@ -329,6 +347,7 @@ def main() -> None:
     ratios = (f"CPU / {limit}" for limit in LIMITS)
     columns = (
         "job",
+        "elapsed s",
         "CPU s",
         "MB",
         *ratios,
@@ -352,7 +371,7 @@ def main() -> None:
             for job in (*work.limits, *(work_job.name for work_job in work.jobs)):
                 table.add_row(f"{size:,}", job, *cells(job, usages, tenth, args.before))
             for title, size_bytes in zip(("history file", "history before"), stored, strict=False):
-                table.add_row(f"{size:,}", title, "", f"{size_bytes / 1e6:.3f}")
+                table.add_row(f"{size:,}", title, "", "", f"{size_bytes / 1e6:.3f}")
         out.print(table)
 
 

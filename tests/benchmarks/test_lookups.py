@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.locks.leases import LeaseId
+from tests.benchmarks import sessions
 from tests.benchmarks.aged import aged
 from tests.benchmarks.contenders import PYTHON, Leases, contenders
 from tests.benchmarks.jobs import WORKS, cells, measure
@@ -46,7 +47,7 @@ def test_unknown_leases_raise_bench_error_for_every_client(leases: Leases, tmp_p
             look_up(unknown)
 
 
-@pytest.mark.parametrize("name", ["locks", "commands", "checks", "waiters", "findings"])
+@pytest.mark.parametrize("name", ["locks", "timeout", "commands", "checks", "waiters", "findings"])
 def test_every_job_is_measured_alongside_the_lower_bound(name: str) -> None:
     """`measure` raises if a job does not process its whole workload."""
     usages, _ = measure(WORKS[name], 30, 1, [ROOT])
@@ -54,6 +55,13 @@ def test_every_job_is_measured_alongside_the_lower_bound(name: str) -> None:
     assert usages["limit", ROOT][0].output.split()[0] in {"30", "31"}
     for job in WORKS[name].jobs:
         assert list(cells(job.name, usages, usages, None))[-1] == "0.10, 0.10"
+
+
+def test_sessions_are_timed_at_a_prompt_and_bare() -> None:
+    """`measure` raises unless `revoke` has journaled every session."""
+    prompt_s, bare_s = sessions.measure(ROOT, 5)
+
+    assert prompt_s > 0 < bare_s
 
 
 def test_check_is_measured_with_long_and_new_history() -> None:
