@@ -118,7 +118,9 @@ class Advice(enum.Enum):
         "The holder may only be stuck behind the other lock, so check that one first. Free this"
         " lock only if it has leaked."
     )
-    LET_HOLDER_FINISH = "The holder may be finishing. Free the lock only if it makes no progress."
+    LET_HOLDER_FINISH = (
+        "Its session recently waited. Free the lock only if its holder makes no progress."
+    )
     SCAN_WHOLE_LOCK = "Scan the whole lock: use its name as the prefix."
     ALLOW_READING = "Allow this user to read the lease, then scan again."
     SCAN_AGAIN = "Scan again."

@@ -179,7 +179,8 @@ class SessionTable(Struct, frozen=True):
         """Return the columns that have a cell. If `is_narrow`, the waits go under the holds."""
         lines: list[tuple[str, ...]] = []
         has_pids = any(row.lease_id in self.pids for row in self.rows)
-        for lease_id, holds, waits in self.rows:
+        for row in self.rows:
+            lease_id, holds, waits = row.lease_id, row.holds, row.queues_for
             pid = str(self.pids.get(lease_id, "?")) if has_pids else ""
             lists = (
                 ([*holds, *map("queues for {}".format, waits)], ()) if is_narrow else (holds, waits)

@@ -43,6 +43,7 @@ def test_job_keeps_its_row_beside_several_findings(incident):
     screen = scan(incident, BY_NAME)
 
     assert has_row(screen)
+    assert f"{JOB} is a declared job" in screen
     assert "Also" not in screen
     assert not any(JOB in step for step in revoke_steps(screen))
 
@@ -86,11 +87,11 @@ def test_time_to_look_again_has_its_date_unless_it_is_today(incident, limit, has
 
 @pytest.mark.parametrize(("table", "status"), [("name", 0), ("pattern", 1)])
 def test_job_without_keepalives_is_also_declared_only_by_name(incident, table, status):
-    incident.lock("/batch/export", incident.cluster.grant(7200))
+    incident.lock("/batch/export", incident.cluster.grant(500))
     incident.lock("/batch/export")
     target = "/batch/export" if table == "name" else "/batch/*"
     incident.cluster.clock.advance(120)
 
-    scan(incident, f'[[lock]]\n{table} = "{target}"\nmax_hold = "1h"\n', "scan /batch/")
+    screen = scan(incident, f'[[lock]]\n{table} = "{target}"\nmax_hold = "1h"\n', "scan /batch/")
 
-    assert incident.status == status
+    assert incident.status == status, screen

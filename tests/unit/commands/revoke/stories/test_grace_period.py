@@ -231,7 +231,7 @@ def test_report_keeps_the_status_and_makes_its_step_conditional(incident, comman
     screen = incident.run(command)
 
     assert "leaked" in screen.replace("has leaked", "")
-    assert "may be finishing" in unwrapped(screen)
+    assert "recently waited for another lock" in unwrapped(screen)
     assert re.search("If it has leaked.*lockdoctor revoke /v/orders", screen)
     incident.cluster.clock.advance(LIMIT_S)
     assert "If it has leaked" not in incident.run("scan")
