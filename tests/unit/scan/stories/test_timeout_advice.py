@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -60,6 +61,49 @@ def test_timeout_before_the_first_sample_estimates_nothing():
     text = time_out(hang, SamplingProgress(sampled=0, total=9, remaining_s=0.0))
 
     assert text.endswith("while sampling the leases. Use a longer --timeout.")
+
+
+TIMEOUT_S, GRACE_PERIOD_S = 40.0, 4.0
+
+
+@pytest.mark.parametrize(
+    ("stage", "progress", "is_stopped"),
+    [
+        (Stage.READ_LEASES, SamplingProgress(90, 100, GRACE_PERIOD_S - 0.1), False),
+        (Stage.READ_LEASES, SamplingProgress(90, 100, GRACE_PERIOD_S), True),
+        (Stage.READ_KEYS_AGAIN, SamplingProgress(100, 100, 0.0), False),
+        (Stage.READ_LEASES, SamplingProgress(100, 100, 0.0), True),  # it waits for keepalives
+        (Stage.READ_KEYS, SamplingProgress(0, 0, 0.0), True),
+    ],
+)
+def test_run_is_stopped_early_unless_it_can_finish_before_it_is_canceled(
+    stage: Stage, progress: SamplingProgress, *, is_stopped: bool
+):
+    stop = StopRequest()
+    stop.stage, stop.measure_sampling = stage, lambda: progress
+
+    async def finish_soon() -> None:
+        for _ in range(100):
+            await asyncio.sleep(0)
+
+    spent_s = TIMEOUT_S - 2 * GRACE_PERIOD_S
+    asyncio.run(run_with_timeout(finish_soon(), stop, TIMEOUT_S, spent_s))
+
+    assert (stop.reason is not None) is is_stopped
+
+
+def test_run_that_was_on_course_but_hangs_is_canceled_with_the_timeout_as_its_reason():
+    stop = StopRequest()
+    stop.stage, stop.measure_sampling = Stage.READ_LEASES, lambda: SamplingProgress(8, 9, 0.0)
+
+    async def report_when_canceled() -> str | None:
+        with suppress(asyncio.CancelledError):
+            await hang(stop)
+        return stop.reason
+
+    reason = asyncio.run(run_with_timeout(report_when_canceled(), stop, 0.05))
+
+    assert reason.startswith("stopped by `--timeout 0.05s` while sampling the leases, with 8 of 9")
 
 
 def test_sampler_extrapolates_from_the_leases_that_it_has_sampled():
