@@ -1,57 +1,92 @@
-"""Read what a scan does not: which holds a lease has ever had, and whether it is in a cycle now."""
+"""Read what a scan does not: which holds a lease has ever had, and what its other keys are for."""
 
 from __future__ import annotations
 
 import contextlib
-from collections import Counter
-from collections.abc import Collection
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from functools import cached_property
 
 from lockdoctor.core.interfaces import Cluster
-from lockdoctor.core.locks.grouping import queue_of_key
+from lockdoctor.core.locks.grouping import group_into_locks
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Lock, LockId, LockKey
-from lockdoctor.core.rules.wait_graph import FIFO_RECIPES, WaitGraph
+from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockKey
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.facts import Role
 from lockdoctor.errors import AccessDeniedError
-from lockdoctor.remediation.context import RemediationContext, read_queue
-from lockdoctor.scan.keys.lock_chain import follow_lock_chain
+from lockdoctor.remediation.context import RemediationContext, read_queue_of
 
 
-class HoldCounter:
-    """Counts the holds that each lease has ever had. It replays etcd's history at most once."""
+class HoldHistory:
+    """The holds that each lease has ever had. It replays etcd's history at most once."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._has_replayed = False
-        self._counts: Counter[LeaseId] | None = None
+        self._holds: dict[LeaseId, set[Hold]] | None = None
 
-    async def count_holds(self, lease_id: LeaseId) -> int | None:
-        """Return how many keys were ever on a lease, counting each creation; None if unknown."""
+    async def is_only_hold(self, key: LockKey) -> bool | None:
+        """Return whether this is the only key that was ever on its lease; None if unknown."""
         if not self._has_replayed:
             self._has_replayed = True
             if (uses := await self._cluster.replay_history()) is not None:
-                self._counts = Counter(lease for lease, _ in uses)
-        return None if self._counts is None else self._counts[lease_id]
+                self._holds = defaultdict(set)
+                for lease_id, hold in uses:
+                    self._holds[lease_id].add(hold)
+        # The replay can end within the last transaction, and so show an earlier hold, but not this.
+        return None if self._holds is None else self._holds[key.lease_id] == {key.hold}
 
 
-async def find_waits_in_cycle(
-    context: RemediationContext, lease_id: LeaseId, keys: Collection[LockKey]
-) -> frozenset[bytes]:
-    """
-    Return those of a lease's keys that wait in a cycle of the current keys, however young it is.
+class RoleReader:
+    """Finds out what a session does with each of its keys, whether or not the scan covered it."""
 
-    The scan cannot say: it reports a cycle only after 30s, and with --force it does not wait.
-    """
-    queues = {queue_of_key(key, context.recipes) for key in keys}
-    mutexes = [queue for queue in queues if queue.recipe in FIFO_RECIPES]
-    locks: dict[LockId, Lock] = {}
-    for queue in await follow_lock_chain(context.cluster, mutexes, context.recipes):
-        if queue.recipe in FIFO_RECIPES:
+    def __init__(self, context: RemediationContext, report: Report, policy: Policy) -> None:
+        self._context = context
+        self._report = report
+        self._policy = policy
+
+    async def read_roles(
+        self, keys: Collection[LockKey], selected: Collection[bytes]
+    ) -> dict[bytes, Role]:
+        """Return the role of each key, given the keys on the same lease that are to be freed."""
+        roles = dict.fromkeys((key.key for key in keys), Role.HOLD)
+        for key in keys:
+            # A key whose queue may not be read might hold its lock.
             with contextlib.suppress(AccessDeniedError):
-                _, found = await read_queue(context, LockId(queue.name, queue.recipe))
-                locks |= {lock.id: lock for lock in found if lock.name == queue.name}
-    cycles = (cycle.sessions for cycle in WaitGraph(locks.values()).find_cycles())
-    sessions = next((sessions for sessions in cycles if lease_id in sessions), frozenset())
-    awaited = (lock for lock in locks.values() if lock.holder and lock.holder.lease_id in sessions)
-    return frozenset(
-        key.key for lock in awaited for key in lock.waiters if key.lease_id == lease_id
-    )
+                locks = await read_queue_of(self._context, key)
+                if locks is None:
+                    locks = group_into_locks([key], key.key, Policy(recipes=self._context.recipes))
+                roles[key.key] = self._find_role(key, locks, selected)
+        return roles
+
+    @cached_property
+    def _scanned(self) -> Mapping[Hold, LockReport]:
+        return {key.hold: lock for lock in self._report.all_locks for key in lock.lock.owners}
+
+    def _find_role(
+        self, key: LockKey, locks: Collection[Lock], selected: Collection[bytes]
+    ) -> Role:
+        for lock in locks:
+            if any(waiter.key == key.key for waiter in lock.waiters):
+                return Role.SELF_WAIT if lock.keys[0].key in selected else Role.WAIT
+        held = (lock for lock in locks if any(own.key == key.key for own in lock.contenders))
+        found, report = next(held, None), self._scanned.get(key.hold)
+        if found is None:  # it has left its queue since it was read
+            return Role.WAIT
+        # The scan knows more: some kinds follow from the keys beside this one, or from its history.
+        lock = report.lock if report else found
+        if lock.has_fixed_kind:
+            return Role.PRODUCT
+        kind = self._policy.kind_of(lock.name) or lock.kind
+        if kind is not Kind.LOCK:
+            return Role.LEADER if kind is Kind.ELECTION else Role.OTHER
+        if self._policy.settings_for(lock.name).declaring_tables:
+            return Role.HOLD
+        if has_leader_word(lock.name):
+            return Role.LEADER
+        is_healthy = report is not None and not (report.verdict.severity or report.is_undetermined)
+        is_new = key.create_revision > self._report.cluster.revision
+        return Role.HEALTHY_HOLD if is_healthy or is_new else Role.HOLD

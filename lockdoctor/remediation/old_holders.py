@@ -18,7 +18,7 @@ from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, VerdictKind
 from lockdoctor.core.report.report import Report
-from lockdoctor.output.messages.clients import merge_clients
+from lockdoctor.output.messages.clients import Client, HolderLine, log_lines, merge_clients
 from lockdoctor.output.messages.holder import name_seen_holder
 from lockdoctor.remediation.cautions import MAX_NAMES, format_names
 from lockdoctor.remediation.plan.messages import format_target_name
@@ -31,6 +31,21 @@ class HolderIndex:
     def __init__(self, report: Report, recipes: RecipeRegistry) -> None:
         self._report = report
         self._recipes = recipes
+
+    def name_process(self, lease_id: LeaseId) -> str | None:
+        """Name the process that this run found to keep a lease alive, as in "orders (pid 4711)"."""
+        return next((client.name for client in self._find_clients(lease_id)), None)
+
+    def list_logs(self, lease_id: LeaseId) -> list[HolderLine]:
+        return log_lines(client.local for client in self._find_clients(lease_id) if client.local)
+
+    def _find_clients(self, lease_id: LeaseId) -> Iterator[Client]:
+        return (client for client in self._clients if lease_id in client.leases)
+
+    @cached_property
+    def _clients(self) -> list[Client]:
+        """The inspected processes. Merging them takes as long as they have leases."""
+        return list(merge_clients(self._report))
 
     def find_work(self, target: Target) -> HolderWork | None:
         """Return what a target's process holds or, if that is not known, its session."""
@@ -51,7 +66,7 @@ class HolderIndex:
         """The process of each lease, as this run or an earlier one found it."""
         seen = self._report.seen_holders
         names = {lease_id: name_seen_holder(holder) for lease_id, holder in seen.items()}
-        for client in merge_clients(self._report):
+        for client in self._clients:
             # Prefer the stored name, which has the host, so that one process has only one name.
             recalled = (seen[lease_id] for lease_id in client.leases.intersection(seen))
             same = (name_seen_holder(known) for known in recalled if known.process == client.name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Collection
 from itertools import takewhile
 
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
 from lockdoctor.core.locks.grouping import queue_of_key
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import (
     NO_LEASE,
     FailedSample,
@@ -21,23 +23,26 @@ from lockdoctor.core.locks.leases import (
     hex_id,
 )
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.write_policy.reasons import KeysUnseen
+from lockdoctor.core.write_policy.facts import LeaseFacts, OtherKey, Role
+from lockdoctor.core.write_policy.reasons import CycleNeedsHow, KeysUnseen
+from lockdoctor.core.write_policy.request import Caller
+from lockdoctor.core.write_policy.write import find_obstacle
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
 from lockdoctor.output.messages.clients import shorten_name
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     describe_source_gaps,
-    holder_log_lines,
     is_source_gap,
-    name_lease_holder,
     recall_lease_holder,
 )
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.rows import read_holder_name
-from lockdoctor.remediation.context import RemediationContext, read_keys
-from lockdoctor.remediation.lease_use import HoldCounter, find_waits_in_cycle
+from lockdoctor.remediation.context import RemediationContext, read_keys, read_lease
+from lockdoctor.remediation.cycles import CycleFinder
+from lockdoctor.remediation.lease_use import HoldHistory, RoleReader
 from lockdoctor.remediation.old_holders import HolderIndex
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
@@ -53,17 +58,19 @@ from lockdoctor.remediation.plan.model import (
     Target,
 )
 from lockdoctor.remediation.plan.selection import select_candidates
-from lockdoctor.remediation.retry_cycles import RetryCycles
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
 
 async def plan_revocation(
-    context: RemediationContext, report: Report, selection: Selection
+    context: RemediationContext, report: Report, selection: Selection, policy: Policy | None = None
 ) -> RevokePlan:
     """
     Build a plan from a scan report: select candidates, read them again, and ask the write policy.
 
     This only reads from etcd.
+
+    Args:
+        policy: Says which of a session's other locks are declared, which a prompt then spares.
 
     Raises:
         NotFoundError: A named lease does not exist, and its ID looks mistyped or incomplete.
@@ -74,30 +81,30 @@ async def plan_revocation(
     targets: list[Target] = []
     offered: list[Target] = []
     refused: list[Refusal] = []
-    holders = HolderIndex(report, context.recipes)
-    counter, cycles = HoldCounter(context.cluster), RetryCycles(context, selection.caller)
+    planner = _Planner(context, report, selection, policy or Policy(recipes=context.recipes))
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
         leases = await _read_leases(context.cluster, batch)
         for candidate in batch:
-            lease = leases.get(candidate.lease_id)
-            planned = await _plan_candidate(
-                context, report, selection, candidate, lease, counter, cycles
-            )
+            planned = await planner.plan(candidate, leases.get(candidate.lease_id))
+            if isinstance(planned, list):
+                remaining = [*planned, *remaining]
+                continue
             if isinstance(planned, Refusal):
                 refused.append(planned)
             else:
-                planned = _add_holder(planned, report, candidate, holders)
-                (offered if candidate.needs_answer or planned.question else targets).append(planned)
+                (offered if planned.needs_answer else targets).append(planned)
             if isinstance(planned, Target) or len(refused) > MAX_UNCOUNTED_REFUSALS:
                 room -= 1
-    selects_any_kind = selection.is_named or selection.whole_prefix
+    # Named targets may be of any kind, and --sessions selects no key at all.
+    ignores_kinds = selection.is_named or selection.whole_prefix or selection.sessions
     return RevokePlan(
         made_at=context.clock.now(),
         cluster_id=report.cluster.cluster_id,
         endpoints=context.endpoints,
         raft_term=report.cluster.raft_term,
+        revision=report.cluster.revision,
         prefixes=report.prefixes,
         quarantine_s=selection.quarantine_s,
         targets=tuple(targets),
@@ -107,9 +114,8 @@ async def plan_revocation(
         beyond_most=len(remaining),
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
-        has_session_leak=selected.has_session_leak,
         undetermined=report.undetermined_count,
-        unclassified=0 if selects_any_kind else report.unclassified.total(),
+        unclassified=0 if ignores_kinds else report.unclassified.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
         coverage_gaps=tuple(
@@ -125,37 +131,124 @@ async def plan_revocation(
     )
 
 
-async def _plan_candidate(
-    context: RemediationContext,
-    report: Report,
-    selection: Selection,
-    candidate: Candidate,
-    lease: Sample | FailedSample | None,
-    counter: HoldCounter,
-    cycles: RetryCycles,
-) -> Target | Refusal:
-    """Read a candidate's keys again, and return it as a target or a refusal."""
-    if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
-        arguments = dict(selection.lease_arguments)
-        argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
-        await reject_mistyped_lease(context.cluster, argument, is_lease=True)
-    try:
-        fresh = await _read_again(context, candidate, lease, selection)
-    except AccessDeniedError as error:
-        return candidate.build_refusal(KeysUnseen(str(error)))
-    # Only the default write for a lease's one key depends on its past, and the replay is costly.
-    is_default = selection.action is None and candidate.lease_id not in selection.leases
-    if is_default and len(list_attached_keys(lease)) == 1:
-        fresh = replace(fresh, hold_count=await counter.count_holds(candidate.lease_id))
-    # A script refuses a lease with other keys anyway, and one that never had any has not waited.
-    is_bare = len(list_attached_keys(lease)) == len(candidate.contenders) and fresh.hold_count != 1
-    needs_search = is_bare and (is_default or not selection.is_named_by_user)
-    for queued in (key.queued for key in candidate.contenders if needs_search):
-        if queued.is_holder and not fresh.is_retrying_in_cycle:
-            is_found = queued.report.is_wait_mutual or await cycles.includes(queued.report)
-            fresh = replace(fresh, is_retrying_in_cycle=is_found)
-    fresh = replace(fresh, alarms=report.cluster.alarms or ())
-    return approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
+class _Planner:
+    """Reads what the write policy needs to know about each candidate, beyond the scan's report."""
+
+    def __init__(
+        self, context: RemediationContext, report: Report, selection: Selection, policy: Policy
+    ) -> None:
+        self._context = context
+        self._report = report
+        self._selection = selection
+        self._holders = HolderIndex(report, context.recipes)
+        self._history = HoldHistory(context.cluster)
+        self._cycles = CycleFinder(context, report, selection)
+        self._roles = RoleReader(context, report, policy)
+
+    async def plan(
+        self, candidate: Candidate, lease: Sample | FailedSample | None
+    ) -> Target | Refusal | list[Candidate]:
+        """Read a candidate's keys again, and return what `approve_candidate` makes of it."""
+        context, report, selection = self._context, self._report, self._selection
+        if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
+            arguments = dict(selection.lease_arguments)
+            argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
+            await reject_mistyped_lease(context.cluster, argument, is_lease=True)
+        try:
+            fresh = await self._read_again(candidate, lease)
+        except AccessDeniedError as error:
+            return candidate.build_refusal(KeysUnseen(str(error)))
+        # Only the default write for a lease's one key depends on its past. The replay is costly.
+        is_default = selection.action is None and candidate.lease_id not in selection.leases
+        if is_default and len(list_attached_keys(lease)) == len(candidate.contenders) == 1:
+            is_only_hold = await self._history.is_only_hold(candidate.contenders[0].queued.key)
+            fresh = replace(fresh, has_had_one_hold=is_only_hold)
+        if not fresh.has_had_one_hold:  # a session that never had another key has not waited
+            fresh = replace(fresh, cycle=await self._find_cycle(candidate))
+        planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
+        if not isinstance(planned, Target):
+            return planned
+        if isinstance(planned.question, CycleNeedsHow) and planned.alternative is None:
+            planned = replace(planned, other_victim=await self._find_other_victim(planned))
+        return _add_holder(planned, report, candidate, self._holders)
+
+    async def _find_cycle(self, candidate: Candidate) -> dict[bytes, LockKey]:
+        selection, cycle = self._selection, dict[bytes, LockKey]()
+        # A script that names a lock, and keeps its session, has chosen. The search takes a second.
+        keeps_session = selection.action not in {None, Action.REVOKE}
+        if not (keeps_session and selection.is_named and selection.caller is Caller.SCRIPT):
+            for queued in (key.queued for key in candidate.contenders if key.queued.is_holder):
+                cycle |= await self._cycles.find(queued.report)
+        return cycle
+
+    async def _find_other_victim(self, target: Target) -> bytes | None:
+        """Return another lock of a target's cycle whose question would offer to end its session."""
+        spared = {
+            report.lock.name
+            for report in self._report.lock_groups
+            if report.lock.name in target.cycle and not report.has_finding
+        }
+        for name, key in sorted(target.cycle.items()):
+            if key.lease_id == target.lease_id or name in spared or has_leader_word(name):
+                continue
+            attached = list_attached_keys(await read_lease(self._context.cluster, key.lease_id))
+            if key.key in attached and len(attached) <= self._selection.max_keys:
+                with contextlib.suppress(AccessDeniedError):
+                    roles = (await self._read_others(attached, [key.key]))[1]
+                    others = tuple(OtherKey(other, False, role) for other, role in roles.items())
+                    lease = LeaseFacts(key_count=len(attached), other_keys=others)
+                    if find_obstacle(lease, self._selection) is None:
+                        return name
+        return None
+
+    async def _read_others(
+        self, attached: Collection[bytes], selected: Collection[bytes]
+    ) -> tuple[dict[bytes, LockKey], dict[bytes, Role]]:
+        """Read a lease's unselected keys, and what its session does with each."""
+        keys = await read_keys(self._context.key_writer, sorted({*attached}.difference(selected)))
+        return keys, await self._roles.read_roles(keys.values(), selected)
+
+    async def _read_again(
+        self, candidate: Candidate, lease: Sample | FailedSample | None
+    ) -> FreshSamples:
+        """Re-read a candidate's keys, and look up the facts that a scan does not collect."""
+        context, selection = self._context, self._selection
+        names = [contender.queued.key.key for contender in candidate.contenders]
+        attached = list_attached_keys(lease)
+        names += candidate.companion_keys.intersection(attached)
+        keys = await read_keys(context.key_writer, names)
+        roles: dict[bytes, Role] | None = {}
+        # A key-only write needs no other key. But beside that default, a prompt may offer a revoke.
+        may_revoke = (
+            selection.action in {None, Action.REVOKE} and len(attached) <= selection.max_keys
+        )
+        if may_revoke:
+            try:
+                others, roles = await self._read_others(attached, names)
+                keys |= others
+            except AccessDeniedError:
+                # etcd 3.4 lists a lease's keys even to a role that may not read them.
+                if selection.action:
+                    raise
+                roles = None
+        guarded, overwritten = set(), set()
+        for contender in candidate.contenders:
+            name, facts = contender.queued.key.key, contender.facts
+            if contender.queued.may_be_guarded_data and await _has_lock_under_name(context, name):
+                guarded.add(name)
+            # If a new holder overwrote the key, the key's age is not the age of the hold. This
+            # needs checking only for single-key locks (the key is the lock's name) over a limit.
+            is_dated = facts.is_confirmed_leak and name == facts.lock and name in keys
+            if is_dated and await _has_changed_hands(context, keys[name]):
+                overwritten.add(name)
+        return FreshSamples(
+            lease=lease,
+            keys=keys,
+            roles=roles,
+            alarms=self._report.cluster.alarms or (),
+            guarded=frozenset(guarded),
+            overwritten=frozenset(overwritten),
+        )
 
 
 def _add_holder(
@@ -166,16 +259,16 @@ def _add_holder(
     target = replace(
         target,
         alternative=other and _add_holder(other, report, candidate, holders),
-        process=_name_holder(report, candidate),
-        logs=tuple(line.text for line in holder_log_lines(report, candidate.lease_id)),
+        process=_name_holder(report, candidate, holders),
+        logs=tuple(line.text for line in holders.list_logs(candidate.lease_id)),
         own_waiters=_count_own_waiters(report, candidate),
     )
     return replace(target, work=holders.find_work(target))
 
 
-def _name_holder(report: Report, candidate: Candidate) -> str | None:
+def _name_holder(report: Report, candidate: Candidate, holders: HolderIndex) -> str | None:
     lease_id = candidate.lease_id
-    if process := name_lease_holder(report, lease_id) or recall_lease_holder(report, lease_id):
+    if process := holders.name_process(lease_id) or recall_lease_holder(report, lease_id):
         return process
     for queued in (contender.queued for contender in candidate.contenders):
         lock = queued.report.lock
@@ -207,44 +300,6 @@ async def _read_leases(
     lease_ids = {candidate.lease_id for candidate in candidates} - {NO_LEASE}
     samples = cluster.read_leases(lease_ids, with_keys=True)
     return {sample.lease_id: sample async for sample in samples}
-
-
-async def _read_again(
-    context: RemediationContext,
-    candidate: Candidate,
-    lease: Sample | FailedSample | None,
-    selection: Selection,
-) -> FreshSamples:
-    """Re-read a candidate's keys, and look up the facts that a scan does not collect."""
-    names = [contender.queued.key.key for contender in candidate.contenders]
-    attached = list_attached_keys(lease)
-    names += candidate.companion_keys.intersection(attached)
-    keys = await read_keys(context.key_writer, names)
-    waits: frozenset[bytes] = frozenset()
-    # A key-only write needs no other key. But beside that default, a prompt may offer a revoke.
-    may_revoke = selection.action in {None, Action.REVOKE} and len(attached) <= selection.max_keys
-    if may_revoke and (others := set(attached).difference(names)):
-        # etcd 3.4 lists a lease's keys even to a role that may not read them.
-        with contextlib.suppress(*(() if selection.action else (AccessDeniedError,))):
-            keys |= await read_keys(context.key_writer, sorted(others))
-            waits = await find_waits_in_cycle(context, candidate.lease_id, keys.values())
-    guarded, overwritten = set(), set()
-    for contender in candidate.contenders:
-        name, facts = contender.queued.key.key, contender.facts
-        if contender.queued.may_be_guarded_data and await _has_lock_under_name(context, name):
-            guarded.add(name)
-        # If a new holder overwrote the key, the key's age is not the age of the hold. This needs
-        # checking only for single-key locks (the key is the lock's name) that are over a limit.
-        is_dated = facts.is_confirmed_leak and name == facts.lock and name in keys
-        if is_dated and await _has_changed_hands(context, keys[name]):
-            overwritten.add(name)
-    return FreshSamples(
-        lease=lease,
-        keys=keys,
-        waits_in_cycle=waits,
-        guarded=frozenset(guarded),
-        overwritten=frozenset(overwritten),
-    )
 
 
 async def _has_lock_under_name(context: RemediationContext, key: bytes) -> bool:

@@ -5,34 +5,25 @@ from __future__ import annotations
 import contextlib
 import enum
 import sys
-import textwrap
-from collections.abc import Iterator, Sequence
-from functools import partial
-from typing import NamedTuple, TextIO
+from collections.abc import Sequence
+from typing import TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.core.formatting import count, display_name, lease_name, lower_bound, printable
-from lockdoctor.core.locks.actions import Action
-from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.formatting import count
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.output.messages.findings import HOW_TO_TELL
-from lockdoctor.output.terminal.table import list_shared_directories
-from lockdoctor.remediation.cautions import (
-    describe_sessions,
-    list_doubts,
-    list_effects,
-    list_holders,
-    list_warnings,
-    may_suggest_release,
-)
-from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
-from lockdoctor.remediation.plan.model import Doubt, RevokePlan, Target
-from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
-
-MAX_ANSWER_LENGTH = 60
-"""The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
+from lockdoctor.remediation.plan.model import RevokePlan, Target
+from lockdoctor.remediation.questions import (
+    QUIT_WORDS,
+    SKIP_WORDS,
+    EndSession,
+    Question,
+    build_question,
+    group_targets,
+    typable_name,
+)
+from lockdoctor.runtime.terminal import drop_typed_input, wait_for_input
 
 NOTHING_CHANGED = "Nothing was changed."
 
@@ -47,21 +38,7 @@ class Answer(enum.Enum):
     SKIP_REST = enum.auto()
 
 
-_REFUSALS = {
-    **dict.fromkeys(("", "n", "no"), Answer.SKIP),
-    **dict.fromkeys(("q", "quit"), Answer.SKIP_REST),
-}
-
-
-class Question(NamedTuple):
-    """A prompt, and the answers that count as confirmation."""
-
-    prompt: str
-    answer: str
-    short_answers: Sequence[str] = ()
-    """Other accepted answers: the name as the plan's table shows it, without the common prefix."""
-    revoke_answer: str = ""
-    """The answer that confirms a target's alternative instead, if the question offers that."""
+_REFUSALS = dict.fromkeys(SKIP_WORDS, Answer.SKIP) | dict.fromkeys(QUIT_WORDS, Answer.SKIP_REST)
 
 
 def can_prompt() -> bool:
@@ -69,22 +46,27 @@ def can_prompt() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePlan:
+def confirm_plan(
+    plan: RevokePlan, answers: TextIO, prompts: TextIO, end_session: EndSession = lambda _: None
+) -> RevokePlan:
     """
     Ask the user to confirm a plan, and return it with only the confirmed targets.
 
     One question covers all selected targets; offered ones are asked about separately. All questions
     come before the first write, so Ctrl-C at any of them changes nothing.
     """
-    groups = list(_group_targets(plan))
+    groups = group_targets(plan)
     confirmed: list[Target] = []
     if groups[1:]:
-        introduction, questions = _build_series(groups, plan)
-        prompts.write(f"\n{_wrap(introduction)}")
-    else:
-        questions = [_build_only_question(group, plan) for group in groups]
-    for group, question in zip(groups, questions, strict=True):
-        answer = ask(question, answers, prompts)
+        prompts.write("\nNothing changes until the last answer. q skips the remaining questions.\n")
+    for index, group in enumerate(groups, start=1):
+        number = f"[{index}/{len(groups)}] " if groups[1:] else ""
+        # Freeing one lock ends a deadlock, and its other holders then do their work.
+        if freed := next((it for it in confirmed if it.shares_cycle(group[0])), None):
+            name, other = format_target_name(group[0]), format_target_name(freed)
+            prompts.write(f"\n{number}Skipping {name}: freeing {other} ends its cycle.\n")
+            continue
+        answer = ask(build_question(group, plan, end_session, number), answers, prompts)
         if answer is Answer.SKIP_REST:
             break
         if answer is Answer.CONFIRM:
@@ -100,7 +82,7 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
 
 def confirm_restore(keys: Sequence[LockKey], answers: TextIO, prompts: TextIO) -> bool:
     """Ask the user to confirm a restore, by typing a single key's name or the number of keys."""
-    typable = _typable_name(keys[0].key) if len(keys) == 1 else ""
+    typable = typable_name(keys[0].key) if len(keys) == 1 else ""
     question = Question(f"Type {len(keys)} to restore {count(len(keys), 'key')}: ", str(len(keys)))
     if typable:
         question = Question(f"Type {typable} to restore it: ", typable)
@@ -148,137 +130,3 @@ def read_answer(prompt: str, answers: TextIO, prompts: TextIO) -> str:
         with contextlib.suppress(OSError):  # the terminal might be gone
             prompts.write(f"\nInterrupted. {NOTHING_CHANGED}\n")
         raise
-
-
-def _group_targets(plan: RevokePlan) -> Iterator[Sequence[Target]]:
-    """
-    Yield the targets of each question: the selected ones together, then each offered lock.
-
-    Offered keyless leases have no names to type, so those with the same verdict share a question.
-    The user can then revoke the few leaked sessions, and keep a large pool of idle ones.
-    """
-    if plan.targets:
-        yield plan.targets
-    yield from ([target] for target in plan.offered if target.approved_holds)
-    keyless = [target for target in plan.offered if not target.approved_holds]
-    for verdict in dict.fromkeys(target.verdict for target in keyless):
-        yield [target for target in keyless if target.verdict is verdict]
-
-
-def _build_only_question(targets: Sequence[Target], plan: RevokePlan) -> Question:
-    """Build the question of a plan that has no other, with all of its cautions."""
-    lines = [
-        _build_heading(targets),
-        *list_holders(targets),
-        *list_doubts(targets),
-        *_say_how_to_tell(plan),
-        *list_warnings(targets, plan),
-    ]
-    return _build_question(targets, lines, plan)
-
-
-def _build_series(
-    groups: Sequence[Sequence[Target]], plan: RevokePlan
-) -> tuple[list[str], list[Question]]:
-    """Return the cautions that apply to every group, and a question with the rest for each."""
-    effects = [list(list_effects(group, plan)) for group in groups]
-    common = [text for text in effects[0] if all(text in own for own in effects)]
-    hinted = (group for group in groups if may_suggest_release(group))
-    first_hinted = next(hinted, None)
-    questions = []
-    for number, (group, own) in enumerate(zip(groups, effects, strict=True), start=1):
-        cautions = [
-            *list_doubts(group),
-            *(text for text in own if text not in common),
-            *describe_sessions(group, with_hint=group is first_hinted),
-        ]
-        # Each begins with "It", so they read as one paragraph. A choice of writes is a list.
-        if len(group) == 1 and cautions and not group[0].question:
-            cautions = [" ".join(cautions)]
-        heading = f"[{number}/{len(groups)}] {_build_heading(group)}"
-        questions.append(_build_question(group, [heading, *list_holders(group), *cautions], plan))
-    how_to_answer = "Nothing changes until the last answer. q skips the remaining questions."
-    return [*_say_how_to_tell(plan), *common, how_to_answer], questions
-
-
-def _wrap(lines: Sequence[str]) -> str:
-    fill = partial(textwrap.fill, break_long_words=False, break_on_hyphens=False)
-    width = terminal_width()
-    return "".join(
-        f"{fill(line, width, subsequent_indent=_find_indent(line))}\n"
-        for text in lines
-        for line in text.splitlines()
-    )
-
-
-def _find_indent(line: str) -> str:
-    return "  " if line.startswith("- ") else ""
-
-
-def _build_question(targets: Sequence[Target], lines: Sequence[str], plan: RevokePlan) -> Question:
-    """Build a question that shows some lines, and asks for a name, a lease ID or a number."""
-    opening = f"{_wrap(lines)}Press Enter to skip, or type"
-    first = targets[0]
-    if first.question:
-        words = [first.question.words[action] for action in first.question.list_actions()]
-        prompt = f"{opening} {' or '.join(words)}: "
-        return Question(prompt, words[0], revoke_answer="".join(words[1:]))
-    lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
-    if targets[1:] or not (lock or first.lease_id):
-        return Question(f"{opening} {len(targets)} to confirm: ", str(len(targets)))
-    short = _list_short_names(first, plan)
-    if not lock:
-        return Question(f"{opening} the lease ID to confirm: ", hex_id(first.lease_id), short)
-    return Question(f"{opening} the lock name to confirm: ", lock, short)
-
-
-def _say_how_to_tell(plan: RevokePlan) -> Iterator[str]:
-    """Yield how to recognize a long job, if any target may be one."""
-    holds = (hold for target in (*plan.targets, *plan.offered) for hold in target.approved_holds)
-    if any(Doubt.LONG_JOB in hold.doubts for hold in holds):
-        yield HOW_TO_TELL
-
-
-def _list_short_names(target: Target, plan: RevokePlan) -> list[str]:
-    """Return what the plan's table may call a target, once a directory has moved to its caption."""
-    names = [
-        display_name(hold.lock.name)
-        for planned in (*plan.targets, *plan.offered)
-        for hold in planned.approved_holds
-    ]
-    return [
-        short
-        for hold in target.approved_holds[:1]
-        for directory in list_shared_directories(names)
-        if (short := display_name(hold.lock.name).removeprefix(directory))
-        if short.lower() not in {*_REFUSALS, "y", "yes"}
-    ]
-
-
-def _build_heading(targets: Sequence[Target]) -> str:
-    actions = {target.action for target in targets}
-    verb = "Free" if Action.RELEASE in actions else targets[0].action.value.capitalize()
-    if targets[1:]:
-        statuses = ", ".join(sorted(set(map(target_status, targets))))
-        return (
-            f"{verb} {count(len(targets), 'lease' if verb == 'Revoke' else 'target')} ({statuses})?"
-        )
-    (target,) = targets
-    facts = [target_status(target)]
-    # Several locks of one session each have their own time, which the plan's table shows.
-    if target.held_at_least_s and not target.approved_holds[1:]:
-        facts.append(f"held {lower_bound(target.held_at_least_s)}")
-    if target.usual_length:
-        facts.append(target.usual_length)
-    elif target.approved_holds:
-        facts.append(lease_name(target.lease_id))
-    return f"{verb} {format_target_name(target)} ({', '.join(facts)})?"
-
-
-def _typable_name(raw: bytes) -> str:
-    """Return a name as text if it is easy to type, or else an empty string."""
-    text = printable(raw)
-    is_easy = text.isascii() and "\\" not in text and len(text) <= MAX_ANSWER_LENGTH
-    # An answer is stripped before it is compared, so a name with outer spaces could never match.
-    # And if a lock is named "no", typing that must still decline.
-    return text if is_easy and text == text.strip() and text.lower() not in _REFUSALS else ""

@@ -25,6 +25,7 @@ from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.core.write_policy import reasons
 from lockdoctor.options.cluster import LimitFlags, decode_hex_flag, select_prefixes
 from lockdoctor.output.messages.suggested_commands import (
+    DEFAULT_MAX_TARGETS,
     MAX_NAME_BYTES,
     Flags,
     FlagValue,
@@ -74,6 +75,7 @@ The connection, journal and limit flags are not listed, because `UserFlags` has 
 
 _HISTORY_FLAGS = ("--history", "--no-history")
 _EXECUTION_FLAGS = ("--verify", "--pause", "--continue-on-error", *_HISTORY_FLAGS)
+_END_SESSION_FLAGS = ("--max-keys", "--dry-run", "--local", *_HISTORY_FLAGS)
 _NO_OTHER_TARGETS: Flags = {"--lock-key": None, "--sessions": None, "--whole-prefix": None}
 """Flag changes that drop every other way of selecting targets; None removes a flag."""
 
@@ -149,22 +151,21 @@ class RevokeSuggestions(Struct, frozen=True):
         """Return this command with a --max that covers every selected target."""
         return self._repeat_with({"--max": total})
 
-    def end_session(self, lease_id: LeaseId) -> str:
-        """Return the command that revokes a holder's lease, instead of deleting only its key."""
-        # Not by name: if the user pastes it after the write, that would select the next holder.
-        flags = {**_NO_OTHER_TARGETS, "--how": Action.REVOKE.value, **reasons.PROMPT_FLAGS}
-        is_forced = self.flags.force or self.flags.whole_prefix
-        return self._build_revoke({**flags, "--force": is_forced}, [lease_id])
+    def end_session(self, name: bytes) -> str | None:
+        """Return the command that asks to end a lock's session; None if it cannot be named."""
+        # Without this run's prefixes and overrides: the lock may be outside those prefixes.
+        flags = {"--how": Action.REVOKE.value, **self._pick_flags(_END_SESSION_FLAGS)}
+        user_flags = self.user_flags.for_lock(name)
+        return revoke_command(user_flags, [name], flags) if is_nameable(name) else None
+
+    def journal(self) -> str:
+        flags = {"--journal": os.fsencode(self.flags.journal)} if self.flags.journal else {}
+        return build_command("journal", NO_USER_FLAGS, (), flags)
 
     def revoke_keyless_lease(self, lease_id: LeaseId) -> str:
         """Return the command that asks about a lease whose last key was just deleted."""
         user_flags = replace(self.user_flags, limits=NO_USER_FLAGS.limits)
         return revoke_command(user_flags, [lease_id], self._pick_flags(_HISTORY_FLAGS))
-
-    def offer_idle_sessions(self, total: int) -> str:
-        """Return a command that prompts for all kept-alive keyless leases, and selects no locks."""
-        flags = {**_NO_OTHER_TARGETS, **reasons.PROMPT_FLAGS, "--sessions": True}
-        return self._build_revoke(flags, count=total)
 
     def select_prefix(self, prefix: bytes) -> str:
         """Return this command with --prefix, for a prefix that the user named as a lock."""
@@ -234,7 +235,7 @@ class RevokeSuggestions(Struct, frozen=True):
             count: How many targets the command should select; --max is raised to fit.
         """
         flags = {**self._flags_to_repeat(), **changes}
-        if count > self.flags.max_targets:
+        if count > (self.flags.max_targets or DEFAULT_MAX_TARGETS):
             flags["--max"] = count
         scanned = select_prefixes(self.flags, ()) if self.flags.selects_keys else ()
         return revoke_command(self.user_flags, targets, flags, prefixes=scanned)

@@ -39,7 +39,9 @@ class CommonFlags:
     verify_s: float | None = option(
         "--verify TIME", "Then check for TIME that the leak does not return.", parser=duration
     )
-    sessions: bool = option("--sessions", "Select leaked keyless leases, cluster-wide.", False)
+    sessions: bool = option(
+        "--sessions", "Select leaked keyless leases, cluster-wide or of --pid.", False
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,8 +64,10 @@ class SelectionFlags:
     min_held_s: float = option(
         "--min-held TIME", "Select only locks held for at least TIME.", 0.0, parser=duration
     )
-    max_targets: int = option(
-        "--max N", "Select at most N targets (default 10).", 10, parser=positive_int
+    max_targets: int | None = option(
+        "--max N",
+        "Select at most N targets (default 10; all for --sessions at a prompt).",
+        parser=positive_int,
     )
     quarantine_s: float = option(
         "--quarantine-for TIME", "Length of a quarantine (default 60s).", 60.0, parser=duration
@@ -104,8 +108,10 @@ class ExecutionFlags:
         "--from-plan FILE", "Execute a saved plan, refusing targets that changed."
     )
     undo: str | None = option("--undo ENTRY", "Undo the quarantine of a journal entry.")
-    pause_s: float = option(
-        "--pause TIME", "Pause between targets (default 200ms).", 0.2, parser=duration
+    pause_s: float | None = option(
+        "--pause TIME",
+        "Pause between targets (default 200ms; none for --sessions at a prompt).",
+        parser=duration,
     )
     continue_on_error: bool = option(
         "--continue-on-error", "Keep going after an etcd error.", False

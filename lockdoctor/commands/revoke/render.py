@@ -51,9 +51,12 @@ from lockdoctor.output.terminal.table import (
     total_width,
 )
 from lockdoctor.remediation.cautions import (
+    describe_cycle,
     list_doubts,
+    list_effects,
+    list_healthy_uses,
     list_holders,
-    list_warnings,
+    list_process_facts,
     name_session,
 )
 from lockdoctor.remediation.messages import (
@@ -89,8 +92,6 @@ from lockdoctor.remediation.plan.model import (
 MAX_REFUSALS = 10
 MAX_KEYS = 10
 """The maximum number of keys listed for one lease."""
-MAX_SESSION_STEPS = 3
-"""The maximum number of kept sessions that get a command of their own."""
 MAX_KEYLESS_ROWS = 10
 """If a plan has more keyless leases than this, its table shows one row per status instead."""
 
@@ -116,10 +117,13 @@ def render_revoke_plan(
     Render a plan: its table, the other keys it deletes, what it leaves out, and the risks.
 
     Args:
-        will_prompt: Omit the holders and warnings, because each prompt will show its own.
+        will_prompt: Omit what the questions will say.
     """
     targets = (*plan.targets, *plan.offered)
-    unasked = () if will_prompt else targets
+    # The question about several selected targets has room only for what it does to them.
+    together = [it for it in plan.targets if it.approved_holds] if plan.targets[1:] else []
+    unasked = together if will_prompt else targets
+    is_alone = not targets[1:]
     if targets:
         overview: RenderableType = _build_table(targets, plan)
     else:
@@ -131,11 +135,16 @@ def render_revoke_plan(
         list(_render_alarms(plan)),
         [overview, *_render_usual_lengths(unasked)],
         [
-            *map(Text, list_holders(unasked)),
-            *(part for target in targets for part in _render_other_keys(target)),
+            *map(Text, list_holders(unasked, is_alone=is_alone)),
+            *map(Text, list_process_facts(targets)),
+            *(part for target in targets for part in _render_other_keys(target, unasked)),
             *_render_kept_keys(targets),
         ],
-        [Text(doubt, style="yellow") for doubt in list_doubts(unasked)],
+        [
+            Text(doubt, style="yellow")
+            for doubt in (*list_doubts(unasked, is_alone=is_alone), *list_healthy_uses(targets))
+        ],
+        [Text(f"{format_target_name(it)}: {describe_cycle(it)}") for it in unasked if it.cycle],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
         [Text(and_more(len(hidden_refusals), "more refusal", JSON_HINT))]
         if hidden_refusals
@@ -144,8 +153,9 @@ def render_revoke_plan(
         list(_render_left_out(plan, commands)),
         [Text(plan.reuse_note)] if plan.reuse_note else [],
         [Text(f"Not read: {note}") for note in unread_notes],
-        *([Text(caution)] for caution in list_warnings(unasked, plan)),
-        list(_render_end_session(targets, commands)),
+        []
+        if will_prompt
+        else list(map(Text, list_effects([it for it in targets if not it.alternative], plan))),
     ]
     for index, block in enumerate(filter(None, blocks)):
         if index:
@@ -282,7 +292,7 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
 def _describe_deletions(target: Target, plan: RevokePlan) -> str:
     """Return the DELETES column for a target: how many keys its action deletes, and when."""
     keys = count(len(target.affected_keys), "key")
-    if target.question and target.alternative:
+    if target.alternative:
         return "you choose"
     if target.action is Action.QUARANTINE:
         return f"{keys} after {duration(plan.quarantine_s)}"
@@ -294,9 +304,10 @@ def _describe_deletions(target: Target, plan: RevokePlan) -> str:
     return f"{keys} ({'the lock' if hold.is_holder else 'a waiter'})"
 
 
-def _render_other_keys(target: Target) -> Parts:
-    """Render the keys that a target deletes, if they are not obvious from its table row."""
-    others = target.others
+def _render_other_keys(target: Target, unasked: Sequence[Target]) -> Parts:
+    """Render the keys that a target deletes, unless its table row or its question shows them."""
+    is_listed = target.others and target.action is Action.REVOKE and target not in unasked
+    others = () if is_listed else target.others
     keys = [*(hold.hold for hold in target.approved_holds if _has_unexpected_key(hold)), *others]
     if not keys:
         return
@@ -316,10 +327,8 @@ def _render_kept_keys(targets: Sequence[Target]) -> Parts:
     """Render the keys that stay on the lease after a release. They may still block clients."""
     # The locks of one lease can be separate targets. Those have their own rows in the table.
     shown = {key.key for target in targets for key in target.holds}
-    for target in targets:
-        # The prompt names the waits of a hold in a cycle, with the write that deletes them.
-        stay = () if target.question and target.alternative else target.kept
-        if kept := [key for key in stay if key not in shown]:
+    for target in (target for target in targets if not target.question):
+        if kept := [key for key in target.kept if key not in shown]:
             yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
             yield from (indented(display_name(key)) for key in kept[:MAX_KEYS])
             shown.update(kept)
@@ -394,23 +403,12 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         yield NoWrapText(f"  {commands.raise_max(selected)}")
     if plan.idle_sessions:
         leases = count(plan.idle_sessions, "keyless lease")
-        yield Text(f"Left alone: {leases} that may belong to a session pool.")
-    if plan.idle_sessions and plan.has_session_leak:
-        yield Text("To be asked about them, run this on a terminal:")
-        yield NoWrapText(f"  {commands.offer_idle_sessions(selected + plan.idle_sessions)}")
-
-
-def _render_end_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
-    """Render the commands that would revoke the leases that the plan keeps."""
-    if commands.flags.yes and not commands.flags.dry_run:
-        return  # it is too late to choose, and the result has the command for what is left
-    kept = [target for target in targets if target.alternative and not target.question]
-    for target in kept[:MAX_SESSION_STEPS]:
-        of = f" of {format_target_name(target)}" if targets[1:] else ""
-        yield Text(f"To end the {name_session([target])}{of} instead, if it serves nothing else:")
-        yield NoWrapText(f"  {commands.end_session(target.lease_id)}")
-    if more := len(kept[MAX_SESSION_STEPS:]):
-        yield Text(f"The same works for {count(more, 'more lock')}.")
+        # Without --pid, no command is suggested: each may be another service's idle session.
+        if commands.flags.pid:
+            yield Text(f"Left alone: {leases} of other processes, or that may be in use.")
+        else:
+            yield Text(f"Left alone: {leases} that may belong to a session pool.")
+            yield Text("To be asked about one process's leases, add --pid on a terminal.")
 
 
 def render_target_result(
@@ -448,6 +446,12 @@ def render_target_result(
         yield NoWrapText(f"  To undo it:  {commands.undo(result.entry_id)}")
 
 
+def is_summed_up(result: ActionResult[Target], plan: RevokePlan) -> bool:
+    """Return whether, after a prompt, a result is only counted: one of many revoked sessions."""
+    is_revoked = result.result is Result.DONE and not result.unrecorded
+    return is_revoked and not result.target.approved_holds and len(plan.targets) > 1
+
+
 def render_handovers(handovers: Sequence[Handover], plan: RevokePlan, stopped: str | None) -> Parts:
     """
     Render what became of the locks that waiters acquired.
@@ -482,6 +486,8 @@ def render_revoke_summary(
     commands: RevokeSuggestions = _NO_FLAGS,
     last_scan: StoredScan | None = None,
     unmonitored: Sequence[ApprovedHold] = (),
+    *,
+    has_prompted: bool = False,
 ) -> Parts:
     """
     Render what follows the results: the totals, why the run stopped, and the next steps.
@@ -492,7 +498,9 @@ def render_revoke_summary(
     plan = report.plan
     totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)
     totals["not attempted"] = len(plan.targets) - len(report.results)
-    if plan.targets[1:] or totals["not attempted"]:
+    if summed_up := sum(is_summed_up(it, plan) for it in report.results) if has_prompted else 0:
+        yield Text(f"Revoked {count(summed_up, 'lease')} (see `{commands.journal()}`).")
+    if len(plan.targets) > max(1, summed_up) or totals["not attempted"]:
         # Unary plus drops the zero counts from a Counter.
         counts = ", ".join(f"{total:,} {result_text}" for result_text, total in (+totals).items())
         yield Text(f"\n{count(len(plan.targets), 'target')}: {counts}.", style="bold")

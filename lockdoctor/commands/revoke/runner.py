@@ -25,6 +25,7 @@ from lockdoctor.commands.revoke.json_output import (
 from lockdoctor.commands.revoke.next_commands import RevokeSuggestions, parse_lock_keys
 from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.commands.revoke.render import (
+    is_summed_up,
     render_handovers,
     render_revoke_plan,
     render_revoke_summary,
@@ -52,6 +53,7 @@ from lockdoctor.files.safe_writes import PLAN, check_output_path, write_file
 from lockdoctor.options.cluster import list_configured_prefixes, select_prefixes
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.output.messages.run_notes import note_text, similar_prefix_text
+from lockdoctor.output.messages.suggested_commands import DEFAULT_MAX_TARGETS
 from lockdoctor.output.status import BLOCKING, SUSPECT, kind_status
 from lockdoctor.remediation.bootstrap import RemediationRunner
 from lockdoctor.remediation.context import RemediationContext
@@ -124,6 +126,8 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
         if value not in _STATUS_BY_FLAG_VALUE
     )
     how = flags.how or (Action.REVOKE.value if flags.outside_keys else None)
+    # A leak can leave thousands of sessions, and a person confirms them in groups.
+    is_uncapped = may_prompt and flags.sessions and not flags.whole_prefix
     return Selection(
         action=Action(how) if how else None,
         leases=tuple(lease for lease, _ in leases),
@@ -141,7 +145,8 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
         ),
         caller=Caller.PROMPT if may_prompt else Caller.SCRIPT,
         min_held_s=flags.min_held_s,
-        max_targets=flags.max_targets,
+        max_targets=flags.max_targets or (sys.maxsize if is_uncapped else DEFAULT_MAX_TARGETS),
+        pids=frozenset(flags.pid if flags.sessions else ()),
         quarantine_s=max(1, math.ceil(flags.quarantine_s)),
         force=flags.force,
         outside_keys=flags.outside_keys,
@@ -177,7 +182,10 @@ def build_revoke_scan_request(
     # --sessions must observe a keepalive in this run.
     may_follow_up = run.may_follow_up and not (flags.yes or flags.plan or flags.sessions)
     window_s = flags.window_s
-    is_forced = selection.is_named and selection.force
+    # Without --how, a script must still watch: only that shows a holder's retries, and deleting
+    # just the key of a deadlocked holder would let both jobs run.
+    has_chosen = selection.action is not None or selection.caller is Caller.PROMPT
+    is_forced = selection.is_named and selection.force and has_chosen
     if is_forced and flags.window is None and not (selection.min_held_s or selection.sessions):
         # --force needs no evidence, so do not wait for a keepalive
         window_s, may_follow_up = 0.0, True
@@ -318,7 +326,9 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
         selection = replace(selection, is_unsampled=early is not None, doubt=doubt)
         if not (run.flags.selects_keys or selection.is_named):  # the config's prefixes were used
             selection = replace(selection, neighbors=find_neighbors(report, setup.config.tables))
-        plan = run.runner.run_read_only(lambda context: plan_revocation(context, report, selection))
+        plan = run.runner.run_read_only(
+            lambda context: plan_revocation(context, report, selection, setup.policy)
+        )
     except NotFoundError as error:
         raise NotFoundError(_explain_not_found(run, error, setup.history)) from error
     for note in report.notes:
@@ -395,7 +405,7 @@ def _confirm_and_execute(
         write_rendered([heading, *parts], "the plan")
     offered = plan.offered
     if run.will_prompt and (plan.targets or offered):
-        plan = confirm_plan(plan, sys.stdin, sys.stderr)
+        plan = confirm_plan(plan, sys.stdin, sys.stderr, run.commands.end_session)
         if not plan.targets:
             return ExitStatus.FINDINGS
     if plan.targets and (run.will_prompt or run.executes_without_prompt):
@@ -474,13 +484,14 @@ async def _execute_and_verify(
 ) -> RemediationReport:
     """Execute a plan and verify it, printing each result as soon as it is known."""
     flags, commands = run.flags, run.commands
-    options = ExecutionOptions(pause_s=flags.pause_s, continue_on_error=flags.continue_on_error)
+    options = _build_execution_options(run, plan)
     results: list[ActionResult[Target]] = []
     will_watch = run.will_prompt and flags.verify_s is None
 
     def on_result(result: ActionResult[Target]) -> None:
         results.append(result)
-        _print(run, render_target_result(result, plan, commands, will_watch=will_watch))
+        if not (run.will_prompt and is_summed_up(result, plan)):
+            _print(run, render_target_result(result, plan, commands, will_watch=will_watch))
         # Report each result on stderr as well. The JSON document is printed only at the end, and
         # not at all after a second Ctrl-C.
         if run.is_json and len(plan.targets) > 1:
@@ -497,7 +508,12 @@ async def _execute_and_verify(
         await _watch_handovers(run, report, context, stop)
     last_scan = find_last_scan(run.setup, plan.cluster_id)
     unmonitored = _list_unmonitored_locks(run, report, offered) if run.will_prompt else []
-    _print(run, render_revoke_summary(report, commands, last_scan, unmonitored))
+    _print(
+        run,
+        render_revoke_summary(
+            report, commands, last_scan, unmonitored, has_prompted=run.will_prompt
+        ),
+    )
     if flags.verify_s is None or stop.reason:
         return report
     if list_released_holds(report.results):
@@ -515,6 +531,15 @@ async def _execute_and_verify(
         return report
     _print(run, render_verification(verified))
     return replace(verified, stopped=report.stopped or verified.stopped)
+
+
+def _build_execution_options(run: _RevokeRun, plan: RevokePlan) -> ExecutionOptions:
+    options = ExecutionOptions(continue_on_error=run.flags.continue_on_error)
+    if run.flags.pause_s is not None:
+        return replace(options, pause_s=run.flags.pause_s)
+    # A keyless lease frees no waiter, so etcd needs no time to settle after it.
+    is_keyless = not any(target.approved_holds for target in plan.targets)
+    return replace(options, pause_s=0.0) if run.will_prompt and is_keyless else options
 
 
 async def _watch_handovers(

@@ -70,7 +70,7 @@ class CyclePart(Struct, frozen=True, kw_only=True):
 
 
 class SessionWaits(Struct, frozen=True):
-    """The locks that sessions have queued for, even with waits that time out. Only for display."""
+    """The locks that sessions have queued for, even with waits that time out."""
 
     queued_for: Mapping[LeaseId, Sequence[bytes]] = {}
     retry_cycles: Sequence[Sequence[bytes]] = ()
@@ -315,6 +315,8 @@ class SessionReport(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     is_new: bool
     """The lease was granted during the run."""
+    was_in_use: bool = False
+    """The lease is older than the run, and had a key during it."""
     gave_up: bool
     """The session gave up waiting for a lock during the run."""
     gave_up_on: bytes | None = None

@@ -7,6 +7,7 @@ key's stall over its suspected leak, and `LeaseFacts` depends on the selected ke
 
 from __future__ import annotations
 
+import enum
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -16,6 +17,29 @@ from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.write_policy.reasons import ForeignLimit
+
+
+class Role(enum.Enum):
+    """What a session does with one of its keys."""
+
+    OTHER = enum.auto()
+    """A registration, data, or a key that was not read."""
+    COMPANION = enum.auto()
+    """It is part of a selected hold, as go-etcd-lock's intent key is."""
+    WAIT = enum.auto()
+    SELF_WAIT = enum.auto()
+    """It waits behind a selected key, so the session is deadlocked by itself."""
+    HEALTHY_HOLD = enum.auto()
+    """It holds an undeclared lock that the scan found healthy, or that was acquired since."""
+    HOLD = enum.auto()
+    """It holds any other lock, which may be a long job's."""
+    LEADER = enum.auto()
+    PRODUCT = enum.auto()
+    """It is a known product's leader, registration or data."""
+
+    @property
+    def is_wait(self) -> bool:
+        return self in {Role.WAIT, Role.SELF_WAIT}
 
 
 class OtherKey(NamedTuple):
@@ -29,10 +53,7 @@ class OtherKey(NamedTuple):
     Without --prefix, naming a lock scans only that lock and the locks that its holder waits for.
     Naming a lease scans all of the lease's keys.
     """
-    is_companion: bool = False
-    """Whether it is part of a selected hold, as go-etcd-lock's intent key is."""
-    is_wait: bool = False
-    """Whether it waits for a lock in a cycle of the current keys, which this lease is part of."""
+    role: Role = Role.OTHER
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):
@@ -43,8 +64,8 @@ class LeaseFacts(Struct, frozen=True, kw_only=True):
     key_count: int | None = 0
     """The number of keys on the lease; None if this etcd user may not list them."""
     other_keys: tuple[OtherKey, ...] = ()
-    hold_count: int | None = None
-    """How many holds the lease has ever had, by etcd's whole history; None if that was not read."""
+    has_had_one_hold: bool | None = None
+    """Whether etcd's whole history shows only the selected hold on it; None if it was not read."""
     alarm: str | None = None
     """The active alarm that blocks writes, if any. CORRUPT takes precedence over NOSPACE."""
 
@@ -123,7 +144,9 @@ class Facts(Struct, frozen=True, kw_only=True):
     is_in_cycle: bool = False
     """The holder's session and others wait for each other, and have for 30s."""
     is_wait_mutual: bool = False
-    """`waits_for` leads back to this holder, in a cycle that is young or made of retries."""
+    """`waits_for` leads back to this session, though perhaps through another of its locks."""
+    has_cycle_partner: bool = False
+    """The planner found this lock in a cycle with other sessions, even if young or of retries."""
     is_unwatched: bool = False
     """The scan could open no watch, so it has missed any wait between two reads of the keys."""
     is_in_grace_period: bool = False
@@ -155,6 +178,8 @@ class Facts(Struct, frozen=True, kw_only=True):
 
     In a cycle, only the limit of a [[lock]] counts. A wider one would keep a deadlock going.
     """
+    may_be_over_limit: bool = False
+    """The hold may have begun longer ago than that limit, because no run saw it begin."""
     has_stopped: bool = False
     """The holder's keepalive is overdue."""
     may_never_renew: bool = False
@@ -188,6 +213,10 @@ class Facts(Struct, frozen=True, kw_only=True):
     """The session gave up on a lock and stayed open. So does a pooled worker that will retry."""
     is_over_idle_limit: bool = False
     """The session has been idle for longer than max_idle_session."""
+    pid: int | None = None
+    """The local process whose memory shows that it keeps the lease alive."""
+    was_in_use: bool = False
+    """The lease is older than the scan, and had a key during it."""
 
     lease: LeaseFacts = LeaseFacts()
     treat: TreatFacts | None = None

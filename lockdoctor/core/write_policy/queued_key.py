@@ -94,6 +94,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             has_few_keepalives=verdict is not None and verdict.has_few_keepalives,
             is_strong_suspect=is_suspect and self._is_strong_suspect(verdict),
             pending_limit_s=report.max_hold_s if is_suspect or is_job_in_cycle else None,
+            may_be_over_limit=self._may_be_over_limit(),
             has_stopped=is_first_holder and report.is_not_kept_alive,
             may_never_renew=is_first_holder and self._may_never_renew(),
             accepted=own_accepted or (verdict.accepted if verdict else None),
@@ -169,6 +170,13 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         )
         return verdict.confidence is Confidence.PROVEN and not is_off_ring
 
+    def _may_be_over_limit(self) -> bool:
+        """Return False if the hold has no limit, or is known to have begun within it."""
+        age, limit_s = self.report.age, self.report.max_hold_s
+        if age is None or limit_s is None:
+            return False
+        return age.at_most_s is None or age.at_most_s >= limit_s
+
     def _may_never_renew(self) -> bool:
         """
         Return whether this may be a stuck hold on a long-TTL lease, with no keepalive seen yet.
@@ -210,6 +218,7 @@ def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]
     facts = replace(
         queued.gather_facts(queued.verdict),
         has_lock_under_name=queued.may_be_guarded_data and SharedName(name) in notes,
+        may_be_over_limit=False,  # a prompt would ask, but no report suggests freeing such a hold
     )
     request = Request(caller=Caller.PROMPT, keys=(key.key,))
     return decide(facts, request).outcome is Outcome.REFUSE

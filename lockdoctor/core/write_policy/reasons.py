@@ -30,6 +30,7 @@ PROMPT_FLAGS = {"--plan": None, "--verdict": None}
 USE_TERMINAL = WayOut("To be asked about it, run this on a terminal without --yes.", PROMPT_FLAGS)
 USE_RELEASE = WayOut("Use --how release to delete only the lock's key.", {"--how": "release"})
 USE_FORCE = WayOut("Use --force to revoke it anyway.", {"--force": True})
+USE_NAME = WayOut("To be asked about its other keys, name the lock on a terminal.", PROMPT_FLAGS)
 REVOKES_WHEN_FULL = "--how revoke still works."
 
 MAX_NAMED_LOCKS = 10
@@ -143,7 +144,7 @@ class NeedsHow(RefusalReason, frozen=True, tag="needs-how"):
     way_out = WayOut("", {})
 
     may_revoke: bool
-    """False if the lease has keys that rule out `--how revoke`."""
+    """False if the session has other work or keys, so that ending it is not suggested."""
 
     def list_actions(self) -> tuple[Action, ...]:
         return (Action.RELEASE, Action.REVOKE) if self.may_revoke else (Action.RELEASE,)
@@ -160,7 +161,7 @@ class CycleNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
 
     def sentence(self) -> str:
         text = "In a cycle, a leak and a deadlock look the same, and --how must say which it is."
-        return text if self.may_revoke else f"{text} If it is a deadlock, restart one holder."
+        return text if self.may_revoke else f"{text} For a deadlock, free another of its locks."
 
 
 class LeaderNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
@@ -176,6 +177,18 @@ class LeaseNeedsHow(NeedsHow, frozen=True, tag="needs-how"):
 
     def sentence(self) -> str:
         return "The lease has several keys, or a waiter's, so --how must choose the write."
+
+
+class SessionHasWork(RefusalReason, frozen=True, tag="session-has-work"):
+    """Ending the session would also end a leadership, or holds that may be long jobs."""
+
+    leads: bool
+    locks: int
+
+    def sentence(self) -> str:
+        work = ["leads"] if self.leads else []
+        work += [f"holds {count(self.locks, 'more lock')}"] if self.locks else []
+        return f"Its session also {', and '.join(work)}."
 
 
 class NamedLikeLeader(RefusalReason, frozen=True, tag="named-like-leader"):
@@ -218,6 +231,12 @@ class NotOverLimit(RefusalReason, frozen=True, tag="not-over-limit"):
             f"It may be a healthy job: it is not known to be over its limit of"
             f" {duration(self.limit_s)}."
         )
+
+
+class AgeUnknown(NotOverLimit, frozen=True, tag="not-over-limit"):
+    """The hold is not proven to be over its limit, but may have begun long before the first run."""
+
+    way_out = USE_TERMINAL
 
 
 class MayBeWaiting(RefusalReason, frozen=True, tag="may-be-waiting"):
@@ -410,7 +429,7 @@ class TooYoung(RefusalReason, frozen=True, tag="too-young"):
 class KeysUnseen(Drift, frozen=True, tag="keys-unseen"):
     """The keys that a revocation would delete could not be read."""
 
-    way_out = USE_RELEASE
+    way_out = WayOut("To end the session, use an etcd user that may read and write its keys.")
 
     reason: NoSampleReason | str | None
     """The error or failure; None if etcd responded but did not list the lease's keys."""
@@ -422,7 +441,7 @@ class KeysUnseen(Drift, frozen=True, tag="keys-unseen"):
 class TooManyKeys(RefusalReason, frozen=True, tag="too-many-keys"):
     """The lease has more keys than --max-keys allows."""
 
-    way_out = USE_RELEASE
+    way_out = WayOut("Raise --max-keys only if you know what they are.")
 
     keys: int
     limit: int
@@ -434,7 +453,7 @@ class TooManyKeys(RefusalReason, frozen=True, tag="too-many-keys"):
 class OutsideKeys(RefusalReason, frozen=True, tag="outside-keys"):
     """Revoking the lease would also delete keys outside the scanned prefixes."""
 
-    way_out = USE_RELEASE
+    way_out = USE_NAME
 
     keys: int
     first: bytes
@@ -447,7 +466,7 @@ class OutsideKeys(RefusalReason, frozen=True, tag="outside-keys"):
 class UnselectedKeys(RefusalReason, frozen=True, tag="other-keys"):
     """Revoking the lease would also delete unselected keys under the scanned prefixes."""
 
-    way_out = USE_RELEASE
+    way_out = USE_NAME
 
     keys: int
     first: bytes
@@ -456,16 +475,37 @@ class UnselectedKeys(RefusalReason, frozen=True, tag="other-keys"):
         return f"The lease also has {_describe_keys(self.keys, self.first)} not selected as leaked."
 
 
-class OutsideCompanion(OutsideKeys, frozen=True, tag="outside-keys"):
-    """The outside key is part of the hold. `--how release` would leave it, and break the lock."""
+class ProductKeyOnLease(RefusalReason, frozen=True, tag="product-key-on-lease"):
+    """Revoking the lease would also delete a known product's leader, registration or data."""
 
-    way_out = USE_TERMINAL
+    hides_other_advice = True
+
+    key: bytes
+
+    def sentence(self) -> str:
+        return f"The lease also has a product's key ({display_name(self.key)})."
 
 
-class UnselectedCompanion(UnselectedKeys, frozen=True, tag="other-keys"):
-    """The unselected key is part of the hold, so a prompt must delete it with the lock."""
+# Only a script without --how is told to use `--how release`. After a refused `--how revoke`, that
+# would be the wrong write for a deadlock, in which both jobs would then run.
 
-    way_out = USE_TERMINAL
+
+class KeysOutsideNeedHow(OutsideKeys, frozen=True, tag="outside-keys"):
+    """A script has no --how, and the lease has keys outside the prefixes."""
+
+    way_out = USE_RELEASE
+
+
+class KeysUnselectedNeedHow(UnselectedKeys, frozen=True, tag="other-keys"):
+    """A script has no --how, and the lease has unselected keys."""
+
+    way_out = USE_RELEASE
+
+
+class KeysUnseenNeedHow(KeysUnseen, frozen=True, tag="keys-unseen"):
+    """A script has no --how, and the lease may have keys that cannot be listed."""
+
+    way_out = USE_RELEASE
 
 
 class NothingToRelease(RefusalReason, frozen=True, tag="nothing-to-release"):

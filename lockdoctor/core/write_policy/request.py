@@ -44,6 +44,8 @@ class Request(Struct, frozen=True, kw_only=True):
     """The verdicts that --verdict selects: leaked, no-lease or suspected-leak."""
     statuses: frozenset[str] = frozenset()
     """The statuses of suspected leaks that --verdict selects: suspect or blocking."""
+    pids: frozenset[int] = frozenset()
+    """The processes of --pid, to which --sessions is then limited."""
     min_held_s: float = 0.0
     action: Action | None = None
     """The write that --how, --include-outside-keys or `treat` chose; None for the default."""

@@ -16,7 +16,7 @@ it, the command reports that and exits with 1. Otherwise, if any rule asks, a pe
 this target by itself. Otherwise, it is allowed.
 
 --force turns off the rules that are marked FORCEABLE. Under a prefix, it only lifts their refusals,
-so it never selects another lock, and it does not lift those marked FORCEABLE_BY_NAME.
+so it never selects another lock, and it does not lift those marked FORCEABLE_UNLESS_BY_PREFIX.
 
 write.py chooses the action, and applies these rules to all selected keys of a lease.
 
@@ -26,7 +26,7 @@ docs/reference/revoke.md is generated from the tables, and from the first paragr
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import NamedTuple
 
 from lockdoctor.core.locks.actions import Action
@@ -34,7 +34,7 @@ from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, LOCK_LEAKS, VerdictKind
 from lockdoctor.core.write_policy import reasons
-from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, TreatFacts
+from lockdoctor.core.write_policy.facts import Facts, OtherKey, Role, TreatFacts
 from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 
@@ -203,7 +203,7 @@ def possible_waiter(facts: Facts, _: Request) -> Risk:
 
 def within_limit(facts: Facts, _: Request) -> Risk:
     """
-    The hold blocks others, but is not known to be over its limit. It may be a healthy job.
+    The hold blocks others, and is known to be within its limit. It may be a healthy job.
 
     The age of a key that may be waiting proves nothing, so such a key is never over its limit.
     """
@@ -211,7 +211,14 @@ def within_limit(facts: Facts, _: Request) -> Risk:
         return None
     if facts.may_be_waiter:
         return reasons.MayBeWaiting()
-    return reasons.NotOverLimit(facts.pending_limit_s)
+    return None if facts.may_be_over_limit else reasons.NotOverLimit(facts.pending_limit_s)
+
+
+def age_unknown(facts: Facts, _: Request) -> Risk:
+    """The hold blocks others, and is not known to be over its limit, but no run saw it begin."""
+    if facts.pending_limit_s is None or facts.has_stopped or not facts.may_be_over_limit:
+        return None
+    return None if facts.may_be_waiter else reasons.AgeUnknown(facts.pending_limit_s)
 
 
 def in_cycle(facts: Facts, _: Request) -> Risk:
@@ -268,15 +275,15 @@ def unselected_leak(facts: Facts, request: Request) -> Risk:
 
 def unselected_finding(facts: Facts, request: Request) -> Risk:
     """
-    The status is `deadlock` or `stalled`, or it is `no-lease` and `--verdict` does not select that.
+    The lock is self-deadlocked or `stalled`, or is `no-lease` and `--verdict` does not select that.
 
-    Naming a lock selects it if its deadlock or stall is proven, although `in_cycle` still asks. A
-    prefix never does, because freeing one lock of a deadlock is enough.
+    Naming a lock selects it if its self-deadlock or stall is proven. A prefix never does. A cycle
+    of several sessions is left to `in_cycle`.
     """
     if not has_finding(facts) or facts.verdict in LOCK_LEAKS or is_selected(facts, request):
         return None
     if facts.verdict in NAMED_VERDICTS:
-        return in_cycle(facts, request) or reasons.NotALeak(facts.verdict, facts.status)
+        return None if facts.is_in_cycle else reasons.NotALeak(facts.verdict, facts.status)
     return reasons.NotFlagged(facts.verdict, facts.status)
 
 
@@ -326,11 +333,18 @@ def holder_has_queued(facts: Facts, request: Request) -> Risk:
     """
     if request.action is not None and find_scope(facts, request) is Scope.NAME:
         return None
-    if wait := facts.waits_for:
-        return reasons.HolderIsWaiting.of(wait) if wait.is_attempt else None
-    # The planner has found a cycle that the scan did not. Without --how, write.py deals with it.
-    is_in_cycle = facts.is_wait_mutual and request.action is not None
-    return reasons.InCycle(facts.verdict, facts.status) if is_in_cycle else None
+    wait = facts.waits_for
+    return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt else None
+
+
+def in_young_cycle(facts: Facts, request: Request) -> Risk:
+    """
+    `--how` is given, and the lock is in a cycle of retries, or one that is too young for a verdict.
+
+    Without --how, write.py deals with every cycle.
+    """
+    is_risk = facts.has_cycle_partner and not facts.is_in_cycle and request.action is not None
+    return reasons.InCycle(facts.verdict, facts.status) if is_risk else None
 
 
 def waits_unseen(facts: Facts, _: Request) -> Risk:
@@ -392,50 +406,64 @@ def too_many_keys(facts: Facts, request: Request) -> Risk:
     return None
 
 
+def product_key_on_lease(facts: Facts, request: Request) -> Risk:
+    """Revoking the lease would delete a known product's key, and no override covers that key."""
+    for other in _list_lost_keys(facts, request):
+        is_overridden = request.outside_keys if other.is_outside else request.force
+        if other.role is Role.PRODUCT and not (is_overridden or request.whole_prefix):
+            return reasons.ProductKeyOnLease(other.key)
+    return None
+
+
 def keys_outside(facts: Facts, request: Request) -> Risk:
     """Revoking the lease would delete unscanned keys, and `--include-outside-keys` is not set."""
-    keys = [other for other in _list_lost_keys(facts, request) if other.is_outside]
-    return explain_other_keys(keys, facts.lease) if keys and not request.outside_keys else None
+    keys = [other.key for other in _list_lost_keys(facts, request) if other.is_outside]
+    return reasons.OutsideKeys(len(keys), keys[0]) if keys and not request.outside_keys else None
 
 
 def other_keys(facts: Facts, request: Request) -> Risk:
     """Revoking the lease would delete other scanned keys, such as a healthy lock of its session."""
-    keys = [other for other in _list_lost_keys(facts, request) if not other.is_outside]
-    return explain_other_keys(keys, facts.lease) if keys else None
-
-
-def explain_other_keys(keys: Sequence[OtherKey], lease: LeaseFacts) -> RefusalReason:
-    """Return the reason that lists some of a lease's unselected keys."""
-    is_outside = all(key.is_outside for key in keys)
-    if all(key.is_companion for key in lease.other_keys):
-        reason = reasons.OutsideCompanion if is_outside else reasons.UnselectedCompanion
-        return reason(len(keys), keys[0].key)
-    return (reasons.OutsideKeys if is_outside else reasons.UnselectedKeys)(len(keys), keys[0].key)
+    keys = [other.key for other in _list_lost_keys(facts, request) if not other.is_outside]
+    return reasons.UnselectedKeys(len(keys), keys[0]) if keys else None
 
 
 def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
     """
     Return the unselected keys that the write would delete, and that nobody has asked for.
 
-    At a prompt, the user sees the hold's companion key and its waits in a cycle in the plan. A
-    script may delete only the wait of a self-deadlock, since that is no leak under any diagnosis.
+    At a prompt, the user sees the hold's companion key in the plan. A script may delete only the
+    wait of a self-deadlock, since that is no leak under any diagnosis.
     """
     others = facts.lease.other_keys if facts.lease.action_revokes else ()
-    if request.caller is Caller.PROMPT:
-        return [key for key in others if not (key.is_companion or key.is_wait)]
-    is_self_deadlock = facts.verdict is VerdictKind.SELF_DEADLOCK
-    return [key for key in others if not (key.is_wait and is_self_deadlock)]
+    own = {Role.COMPANION} if request.caller is Caller.PROMPT else set()
+    if facts.verdict is VerdictKind.SELF_DEADLOCK:
+        own.add(Role.SELF_WAIT)
+    return [key for key in others if key.role not in own]
 
 
 # Keyless leases
+
+
+def session_of_another_process(facts: Facts, request: Request) -> Risk:
+    """`--pid` is given, and its process does not keep the lease alive."""
+    is_other = request.pids and facts.pid not in request.pids
+    return reasons.NotFlagged(facts.verdict) if is_other else None
+
+
+def session_in_use(facts: Facts, request: Request) -> Risk:
+    """`--pid` is given, and the lease is older than the scan and had a key during it."""
+    return reasons.NotFlagged(facts.verdict) if request.pids and facts.was_in_use else None
 
 
 def session_without_leak(facts: Facts, request: Request) -> Risk:
     """
     No session leak was found, so the lease may belong to a pool, or to a process between two locks.
 
-    A named lease must itself be part of the leak.
+    A named lease must itself be part of the leak. With --pid, a prompt needs no leak, because
+    sessions stop leaking, and look like a pool, as soon as the lock that they waited for is freed.
     """
+    if request.pids and request.may_ask:
+        return None
     is_named = find_scope(facts, request) is Scope.NAME
     is_suspected = facts.is_in_session_leak if is_named else facts.has_session_leak
     return None if is_suspected else reasons.NotFlagged(facts.verdict)
@@ -467,7 +495,7 @@ OFFER = Response(Outcome.ASK, Outcome.SKIP)
 SKIP = Response(Outcome.SKIP, Outcome.SKIP)
 REFUSE = Response(Outcome.REFUSE, Outcome.REFUSE)
 FORCEABLE = frozenset(Scope)
-FORCEABLE_BY_NAME = frozenset({Scope.NAME})
+FORCEABLE_UNLESS_BY_PREFIX = frozenset({Scope.NAME, Scope.WHOLE_PREFIX})
 
 
 class Rule(NamedTuple):
@@ -508,7 +536,8 @@ KEY_RULES = (
     Rule(waiter,                    OK,      SKIP,      SKIP),
     Rule(possible_waiter,           OK,      SKIP,      OK),
     Rule(within_limit,              REFUSE,  SKIP,      OK,      FORCEABLE),
-    Rule(in_cycle,                  ASK,     SKIP,      OK,      FORCEABLE),
+    Rule(age_unknown,               ASK,     SKIP,      OK,      FORCEABLE),
+    Rule(in_cycle,                  ASK,     OFFER,     ASK,     FORCEABLE),
     Rule(no_finding,                REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(not_kept_alive,            ASK,     SKIP,      OK,      FORCEABLE),
     Rule(nearly_declared,           REFUSE,  REFUSE,    OK,      FORCEABLE),
@@ -520,8 +549,9 @@ KEY_RULES = (
     Rule(allowed_elsewhere,         REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       OK,      FORCEABLE),
     Rule(writer_behind_reader,      REFUSE,  REFUSE,    OK,      FORCEABLE),
-    Rule(holder_is_waiting,         ASK,     ASK,       OK,      FORCEABLE_BY_NAME),
-    Rule(holder_has_queued,         ASK,     ASK,       OK,      FORCEABLE_BY_NAME),
+    Rule(holder_is_waiting,         ASK,     ASK,       OK,      FORCEABLE_UNLESS_BY_PREFIX),
+    Rule(holder_has_queued,         ASK,     ASK,       OK,      FORCEABLE_UNLESS_BY_PREFIX),
+    Rule(in_young_cycle,            OK,      ASK,       ASK,     FORCEABLE_UNLESS_BY_PREFIX),
     Rule(waits_unseen,              OK,      ASK,       OK),
     Rule(grace_period,              OK,      OFFER,     OK),
     Rule(accepted,                  REFUSE,  SKIP,      OK,      FORCEABLE),
@@ -529,13 +559,16 @@ KEY_RULES = (
     Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
     Rule(unlisted_keys,             REFUSE,  REFUSE,    REFUSE),
     Rule(too_many_keys,             REFUSE,  REFUSE,    REFUSE),
-    Rule(keys_outside,              REFUSE,  REFUSE,    REFUSE),
-    Rule(other_keys,                REFUSE,  REFUSE,    OK,      FORCEABLE),
+    Rule(keys_outside,              ASK,     REFUSE,    REFUSE),
+    Rule(other_keys,                ASK,     REFUSE,    OK,      FORCEABLE),
+    Rule(product_key_on_lease,      REFUSE,  REFUSE,    REFUSE),
 )
 
 SESSION_RULES = (
     #    risk                       by ID    --sessions
     Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
+    Rule(session_of_another_process, OK,     SKIP,      SKIP),
+    Rule(session_in_use,            OK,      SKIP,      SKIP),
     Rule(session_without_leak,      ASK,     SKIP,      SKIP,    FORCEABLE),
     Rule(session_not_abandoned,     ASK,     OFFER,     OFFER,   FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       ASK,     FORCEABLE),

@@ -21,18 +21,10 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.write_policy import reasons
-from lockdoctor.core.write_policy.facts import Facts, LeaseFacts
+from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, Role
 from lockdoctor.core.write_policy.reasons import NeedsHow, RefusalReason
 from lockdoctor.core.write_policy.request import Caller, Request
-from lockdoctor.core.write_policy.rules import (
-    ASK,
-    OK,
-    REFUSE,
-    Outcome,
-    Response,
-    decide,
-    explain_other_keys,
-)
+from lockdoctor.core.write_policy.rules import ASK, OK, REFUSE, Outcome, Response, decide
 
 
 class Write(NamedTuple):
@@ -44,16 +36,20 @@ class Write(NamedTuple):
     action: Action
     others: tuple[bytes, ...] = ()
     """The unselected keys that the write deletes too."""
-    guarded: tuple[bytes, ...] = ()
-    """Those of `others` that are deleted in the same transaction as the selected keys."""
     alternative: Write | None = None
-    """What `--how revoke` would do instead of a default that keeps the lease, if it is allowed."""
+    """The write that ends the session, if the question offers it."""
+    obstacle: RefusalReason | None = None
+    """Why the question does not."""
     question: NeedsHow | None = None
     """Set if a person must choose between this write and its alternative."""
     needs_how_in_script: bool = False
     """Whether a script would be refused this write, unless it passes --how."""
     refuses_new_keys: bool = False
     """Whether a key-only write is off once the lease gains a key: its holder may be waiting."""
+    follows_waits: bool = False
+    """Whether a person chose to end the session, so that its waits may come and go until then."""
+    needs_proof: bool = False
+    """Whether only etcd's history allows the revoke, so that a later hold must refuse it."""
 
 
 class Case(NamedTuple):
@@ -65,26 +61,28 @@ class Case(NamedTuple):
     request: Request
 
     @property
-    def has_only_own_keys(self) -> bool:
-        """Whether every other key on the lease is a companion key, or a wait in a cycle."""
-        are_own = all(key.is_companion or key.is_wait for key in self.lease.other_keys)
-        return are_own and self.lease.key_count is not None
-
-    @property
-    def may_revoke(self) -> bool:
-        """Whether a prompt would allow `--how revoke`, without an override for any other key."""
-        return self.has_only_own_keys and (self.lease.key_count or 0) <= self.request.max_keys
+    def is_in_cycle(self) -> bool:
+        """Whether a selected hold waits for itself, or is in a cycle of several sessions."""
+        # A prompt asks "leak or deadlock" only about a lock that the cycle waits for. A script is
+        # also kept from its session's other locks.
+        is_script = self.request.caller is not Caller.PROMPT
+        return any(key.role is Role.SELF_WAIT for key in self.lease.other_keys) or any(
+            facts.is_in_cycle or facts.has_cycle_partner or (facts.is_wait_mutual and is_script)
+            for facts in self.selected
+        )
 
 
 def choose_write(selected: Sequence[Facts], lease: LeaseFacts, request: Request) -> Write:
     """Return the write for the selected keys of one lease, or for a keyless lease."""
     case = Case(selected, lease, request)
+    is_prompt = request.caller is Caller.PROMPT
     if request.action is not None:
         is_unleased = selected[0].lease_id == NO_LEASE and request.action is Action.REVOKE
-        return _apply_rules(case, Action.RELEASE if is_unleased else request.action)
+        write = _apply_rules(case, Action.RELEASE if is_unleased else request.action)
+        ends_holder = write.action is Action.REVOKE and not keyless_lease(case)
+        return write._replace(follows_waits=is_prompt and ends_holder)
     row = next(row for row in DEFAULT_WRITES if row.fits(case))
     write = _apply_rules(case, row.action)
-    is_prompt = request.caller is Caller.PROMPT
     outcome = row.response.at_prompt if is_prompt else row.response.in_script
     reason = row.explain(case) if row.explain else None
     is_hidden = any(found.hides_other_reasons for found in write.reasons)
@@ -92,16 +90,51 @@ def choose_write(selected: Sequence[Facts], lease: LeaseFacts, request: Request)
         write = write._replace(reasons=(*write.reasons, reason))
     write = write._replace(outcome=max(write.outcome, outcome))
     if row.action is Action.REVOKE or selected[0].lease_id == NO_LEASE:
-        return write
-    companions = tuple(key.key for key in lease.other_keys if key.is_companion)
+        is_proven = row.fits is own_lease and not selected[0].has_lease_per_hold
+        return write._replace(needs_proof=is_proven)
+    if outcome is Outcome.ASK and isinstance(reason, NeedsHow):
+        obstacle = find_obstacle(lease, request)
+        others = tuple(key.key for key in lease.other_keys)
+        revoke = Write(Outcome.ASK, (), Action.REVOKE, others, follows_waits=True)
+        write = write._replace(
+            question=reason, alternative=None if obstacle else revoke, obstacle=obstacle
+        )
     return write._replace(
-        others=companions,
-        guarded=companions,
-        alternative=_apply_rules(case, Action.REVOKE) if case.may_revoke else None,
-        question=reason if outcome is Outcome.ASK and isinstance(reason, NeedsHow) else None,
+        others=tuple(key.key for key in lease.other_keys if key.role is Role.COMPANION),
         needs_how_in_script=row.response.in_script is Outcome.REFUSE,
         refuses_new_keys=not is_prompt,
     )
+
+
+def find_obstacle(lease: LeaseFacts, request: Request) -> RefusalReason | None:
+    """
+    Return why nobody is offered to end this session, or None.
+
+    Two healthy replicas form a cycle after one request each. So a wrong answer must not cost a
+    leadership or a long job. `--how revoke` can still end such a session, if the rules allow it.
+    """
+    if lease.key_count is None:
+        return reasons.KeysUnseen(None)
+    if lease.key_count > request.max_keys:
+        return reasons.TooManyKeys(lease.key_count, request.max_keys)
+    roles = [key.role for key in lease.other_keys]
+    if Role.PRODUCT in roles:
+        return reasons.ProductKeyOnLease(lease.other_keys[roles.index(Role.PRODUCT)].key)
+    if Role.LEADER in roles or Role.HOLD in roles:
+        return reasons.SessionHasWork(Role.LEADER in roles, roles.count(Role.HOLD))
+    return None
+
+
+def asks_about_each_lock(outcome: Outcome, selected: Sequence[Facts], request: Request) -> bool:
+    """
+    Return whether each selected lock of a lease needs a question of its own.
+
+    A leak and a job can share a session, so one answer must not free both. But a revoke ends them
+    together anyway, and named locks were chosen one by one, unless they were copied from a cycle.
+    """
+    is_in_cycle = any(facts.is_in_cycle or facts.has_cycle_partner for facts in selected)
+    is_chosen = request.is_named and not is_in_cycle
+    return outcome is Outcome.ASK and request.action in {None, Action.RELEASE} and not is_chosen
 
 
 def _apply_rules(case: Case, action: Action) -> Write:
@@ -114,11 +147,7 @@ def _apply_rules(case: Case, action: Action) -> Write:
     refusals = [decision.reasons for decision in decisions if decision.outcome > Outcome.ASK]
     found = max(refusals, key=lambda found: found[0].hides_other_reasons, default=())
     others = lease.other_keys if lease.action_revokes else ()
-    # A deadlocked worker's waits go with its hold. Otherwise the winner could finish before the
-    # revoke, and the loser would go on without its lock. Any other key, such as a registration,
-    # must stay if the revoke is then refused.
-    waits = tuple(key.key for key in others if key.is_wait)
-    return Write(outcome, found, action, tuple(key.key for key in others), waits)
+    return Write(outcome, found, action, tuple(key.key for key in others))
 
 
 def keyless_lease(case: Case) -> bool:
@@ -134,8 +163,8 @@ def key_without_lease(case: Case) -> bool:
 def named_lease_of_one_hold(case: Case) -> bool:
     """You give the ID of a lease that has one holder's key, and at most its companion key."""
     first, *more = case.selected
-    has_waits = any(key.is_wait for key in case.lease.other_keys)
-    is_one_hold = case.has_only_own_keys and not (more or first.is_waiter or has_waits)
+    has_one_hold = all(key.role is Role.COMPANION for key in case.lease.other_keys)
+    is_one_hold = has_one_hold and not (more or first.is_waiter or case.lease.key_count is None)
     return is_one_hold and any_other_named_lease(case)
 
 
@@ -153,23 +182,17 @@ def own_lease(case: Case) -> bool:
     first, lease = case.selected[0], case.lease
     if lease.key_count != 1 or first.is_shared_in_source:
         return False
-    return first.has_lease_per_hold if lease.hold_count is None else lease.hold_count == 1
+    return first.has_lease_per_hold if lease.has_had_one_hold is None else lease.has_had_one_hold
 
 
 def hold_in_cycle(case: Case) -> bool:
-    """The hold is in a cycle of waits, however young, and its lease has only it and its waits."""
-    return case.has_only_own_keys and any(key.is_wait for key in case.lease.other_keys)
+    """The hold is in a cycle of waits or retries, however young."""
+    return case.is_in_cycle
 
 
 def leader(case: Case) -> bool:
     """The lock is an election, or is named like a leader and has no `[[lock]]` of its own."""
     return any(facts.is_election or facts.is_named_like_leader for facts in case.selected)
-
-
-def any_other_hold_in_cycle(case: Case) -> bool:
-    """The hold is in a cycle of retries, or in a cycle with other keys on its lease."""
-    has_waits = any(key.is_wait for key in case.lease.other_keys)
-    return has_waits or any(facts.is_in_cycle or facts.is_wait_mutual for facts in case.selected)
 
 
 def lease_with_other_keys(case: Case) -> bool:
@@ -196,12 +219,19 @@ PROMPT_ONLY = Response(Outcome.ALLOW, Outcome.REFUSE)
 
 
 def _needs_how(reason: type[NeedsHow]) -> Callable[[Case], RefusalReason]:
-    return lambda case: reason(case.may_revoke)
+    return lambda case: reason(find_obstacle(case.lease, case.request) is None)
 
 
 def _list_other_keys(case: Case) -> RefusalReason:
     others = case.lease.other_keys
-    return explain_other_keys(others, case.lease) if others else reasons.KeysUnseen(None)
+    if not others:
+        return reasons.KeysUnseenNeedHow(None)
+    is_outside = all(key.is_outside for key in others)
+    if all(key.role is Role.COMPANION for key in others):  # --how release would leave that key
+        reason = reasons.OutsideKeys if is_outside else reasons.UnselectedKeys
+    else:
+        reason = reasons.KeysOutsideNeedHow if is_outside else reasons.KeysUnselectedNeedHow
+    return reason(len(others), others[0].key)
 
 
 # fmt: off
@@ -214,7 +244,6 @@ DEFAULT_WRITES = (
     Row(own_lease,               Action.REVOKE,  OK),
     Row(hold_in_cycle,           Action.RELEASE, ASK,         _needs_how(reasons.CycleNeedsHow)),
     Row(leader,                  Action.RELEASE, ASK,         _needs_how(reasons.LeaderNeedsHow)),
-    Row(any_other_hold_in_cycle, Action.RELEASE, PROMPT_ONLY, _needs_how(reasons.CycleNeedsHow)),
     Row(lease_with_other_keys,   Action.RELEASE, PROMPT_ONLY, _list_other_keys),
     Row(any_other_hold,          Action.RELEASE, OK),
 )

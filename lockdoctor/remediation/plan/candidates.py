@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Container
 
 from msgspec import Struct
@@ -46,7 +47,7 @@ class Candidate(Struct, frozen=True, kw_only=True):
     """The verdict on the lease, if it is keyless."""
     session_facts: Facts = Facts()
     needs_answer: bool = False
-    """Whether the user must confirm this candidate at its own prompt."""
+    """Whether the scan alone calls for a question. The planner's reads can show more reasons."""
 
     @property
     def was_seen(self) -> bool:
@@ -72,6 +73,16 @@ class Candidate(Struct, frozen=True, kw_only=True):
             more_keys=tuple(contender.queued.key.key for contender in self.contenders[1:]),
             reasons=reasons,
         )
+
+
+def split_by_lock(candidate: Candidate) -> list[Candidate]:
+    """Return a candidate for each lock on one lease."""
+    # A companion key may be listed as a lock of its own, but must be deleted with its holder.
+    owners = {name_companion_key(key.queued.key): key.facts.lock for key in candidate.contenders}
+    by_lock = defaultdict(list)
+    for contender in candidate.contenders:
+        by_lock[owners.get(contender.queued.key.key, contender.facts.lock)].append(contender)
+    return [replace(candidate, contenders=tuple(keys)) for keys in by_lock.values()]
 
 
 def describe_contender(

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.grouping import queue_of
@@ -14,6 +15,7 @@ from lockdoctor.core.locks.locks import Lock, LockKey
 from lockdoctor.core.write_policy.reasons import Drift, HolderChanged, KeysUnseen
 from lockdoctor.remediation.plan.model import ApprovedHold, RevokePlan, Target
 from lockdoctor.remediation.plan.refusals import (
+    CycleEnded,
     KeptAliveAgain,
     KeyAdded,
     KeyGone,
@@ -22,6 +24,7 @@ from lockdoctor.remediation.plan.refusals import (
     LeaderChangedSince,
     LeaseGoneAlready,
     TtlChanged,
+    WaitGranted,
 )
 
 
@@ -33,9 +36,11 @@ class CurrentState(Struct, frozen=True, kw_only=True):
     lease: Sample | FailedSample | None
     """The lease and its keys; None if the target has no lease. A failed sample is not a change."""
     keys: Mapping[bytes, LockKey]
-    """The target's keys that still exist, with their values, by key."""
+    """The keys of the target and its cycle that still exist, with their values, by key."""
     locks: Sequence[Lock]
     """The locks that are currently in the target's queues. An empty queue has no entry."""
+    waits: Mapping[bytes, LockKey | None] = {}
+    """The lease's keys that wait in a queue; None for one that left while it was being read."""
 
     def is_gone(self, target: Target) -> bool:
         """Return whether the target's keys are gone, along with any lease to revoke."""
@@ -72,6 +77,40 @@ def find_key_changes(planned: LockKey, current: LockKey | None) -> Iterator[Drif
         yield KeyRewritten(planned.key)
 
 
+def follow_waits(target: Target, current: CurrentState) -> Target:
+    """
+    Return the target with its session's current waits, if a person chose to end that session.
+
+    A client that retries writes a new key for each attempt, so the plan is stale within seconds.
+    A key that has gone since is no obstacle either, because the write then deletes less.
+    """
+    if not target.follows_waits:
+        return target
+    kept = (key for key in target.others if key.key in current.keys.keys() - current.waits.keys())
+    waits = tuple(filter(None, current.waits.values()))
+    names = dict.fromkeys((*target.waits, *current.waits))
+    return replace(target, others=(*kept, *waits), waits=tuple(names))
+
+
+def find_session_changes(target: Target, current: CurrentState) -> Iterator[Drift]:
+    """Yield how the keys on a target's lease have changed, and whether its deadlock is over."""
+    lease = current.lease
+    may_lose_keys = target.action is Action.REVOKE or target.refuses_new_keys
+    if may_lose_keys and isinstance(lease, LeaseSample):
+        yield from _find_unapproved_keys(target, lease, current)
+    for key in target.affected_keys:
+        now = current.keys.get(key.key)
+        if now and key.key in target.waits and key.key not in current.waits:
+            yield WaitGranted(key.key)
+        elif not (target.follows_waits and key.key in current.waits):
+            yield from find_key_changes(key, now)
+    # A session that is between two attempts has no wait that could be granted.
+    for name, key in target.cycle.items() if target.action is Action.REVOKE else ():
+        now = current.keys.get(key.key)
+        if key.lease_id != target.lease_id and not (now and now.hold == key.hold):
+            yield CycleEnded(name)
+
+
 def find_target_changes(
     target: Target, plan: RevokePlan, current: CurrentState
 ) -> tuple[Drift, ...]:
@@ -80,15 +119,14 @@ def find_target_changes(
     if current.raft_term is not None and current.raft_term != plan.raft_term:
         changes.append(LeaderChangedSince(plan.raft_term, current.raft_term))
     changes += _find_lease_changes(target, current.lease)
-    for key in target.affected_keys:
-        changes += find_key_changes(key, current.keys.get(key.key))
+    changes += find_session_changes(target, current)
     for approved_hold in target.approved_holds:
         changes += _find_holder_changes(approved_hold, current)
     return tuple(changes)
 
 
 def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> Iterator[Drift]:
-    """Yield how a target's lease has changed since the plan: gone, granted again, or new keys."""
+    """Yield how a target's lease has changed since the plan: gone, granted again or renewed."""
     if isinstance(lease, LeaseNotFound):
         yield LeaseGoneAlready()
     elif isinstance(lease, LeaseSample):
@@ -97,16 +135,16 @@ def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> 
         # The extra second allows for rounding, and for the clocks of the scan and of this read.
         elif lease.asked_at + lease.remaining_ttl_s > (target.expires_by or math.inf) + 1:
             yield KeptAliveAgain()
-        if target.action is Action.REVOKE or target.refuses_new_keys:
-            yield from _find_unapproved_keys(target, lease)
 
 
-def _find_unapproved_keys(target: Target, lease: LeaseSample) -> Iterator[Drift]:
+def _find_unapproved_keys(
+    target: Target, lease: LeaseSample, current: CurrentState
+) -> Iterator[Drift]:
     """Yield a change for each key on the lease that is not in the plan."""
     if lease.attached_keys is None:
         yield KeysUnseen(None)
         return
-    approved = {key.key for key in target.affected_keys}
+    approved = {key.key for key in target.affected_keys}.union(current.waits)
     yield from (KeyAdded(key) for key in lease.attached_keys if key not in approved)
 
 

@@ -15,7 +15,7 @@ from lockdoctor.output.messages.reasons import explain_verdict
 from lockdoctor.output.messages.remedies import RELEASE_ADVICE, remedy_text
 from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.status import STATUS_KINDS, verdict_status
-from lockdoctor.remediation.cautions import describe_client_impact
+from lockdoctor.remediation.cautions import list_effects
 from lockdoctor.remediation.messages import (
     describe_action_result,
     describe_new_holder,
@@ -84,7 +84,7 @@ def treated() -> Iterator[str]:
         yield from (f"QueueState: {describe_new_holder(q, done.target)}" for q in done.queues)
     yield from (f"Reacquired: {describe_reacquired_lock(relapse)}" for relapse in report.relapses)
     for target in full_plan().targets:
-        yield f"after {target.action.value}: {describe_client_impact(target)}"
+        yield f"{target.action.value}: {' '.join(list_effects([target], full_plan()))}"
 
 
 def unattended() -> Iterator[str]:

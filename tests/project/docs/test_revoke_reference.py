@@ -27,7 +27,11 @@ CELLS = {
     rules.SKIP: "skip",
     rules.REFUSE: "refuse",
 }
-FORCE_CELLS = {frozenset(): "", rules.FORCEABLE: "lifts it", rules.FORCEABLE_BY_NAME: "by name"}
+FORCE_CELLS = {
+    frozenset(): "",
+    rules.FORCEABLE: "lifts it",
+    rules.FORCEABLE_UNLESS_BY_PREFIX: "not by prefix",
+}
 WRITES = {Action.REVOKE: "revoke the lease", Action.RELEASE: "delete only the key"}
 
 
@@ -53,7 +57,7 @@ def run_example(directory, capfd):
         incident.lock("/locks/stock", incident.lock("/locks/orders"))
         incident.lock("/locks/orders")
         cluster.put(b"/locks/export", uuid.uuid1().bytes, cluster.grant(3600))
-        screen = incident.run(EXAMPLE).partition("\n\nThe holder is not notified")[0]
+        screen = incident.run(EXAMPLE).partition("\n\nThis deletes only")[0]
     return f"```console\n$ {EXAMPLE}\n{screen}\n...\n```\n"
 
 

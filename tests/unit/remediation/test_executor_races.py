@@ -234,7 +234,9 @@ def test_lease_is_not_revoked_if_the_last_read_of_its_keys_fails(unreadable):
         leaked = fixture.leak()
         plan = await fixture.plan()
 
-        def deny(_step):
+        def deny(step):
+            if step != "delete":
+                return
             fixture.cluster.put(b"/data", b"", leaked)
             fixture.cluster.denied_leases = {leaked} if unreadable == "lease" else set()
             fixture.cluster.attached_keys_denied = True

@@ -14,8 +14,8 @@ def run_knowing(incident, command, typed=None, **known):
     """Run a revoke whose scan knows some processes, and return its screen."""
     plan = runner.plan_revocation
 
-    def plan_with_processes(context, report, selection):
-        return plan(context, replace(report, **known), selection)
+    def plan_with_processes(context, report, *request):
+        return plan(context, replace(report, **known), *request)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(runner, "plan_revocation", plan_with_processes)

@@ -15,6 +15,7 @@ from lockdoctor.core.write_policy.reasons import (
     GuardedByQueue,
     KeyChangedHands,
     KeysUnseen,
+    KeysUnseenNeedHow,
     TooManyKeys,
 )
 from lockdoctor.remediation.plan.model import RevokePlan, Selection
@@ -115,4 +116,4 @@ def test_lease_is_refused_if_its_keys_cannot_be_listed(fixture, is_keyless, is_d
 
     plan = plan_for(fixture, report, sessions=is_keyless, force=True)
 
-    assert list_reasons(plan) == [KeysUnseen] * is_denied
+    assert list_reasons(plan) == [KeysUnseen if is_keyless else KeysUnseenNeedHow] * is_denied

@@ -203,10 +203,10 @@ def _advise_without_verdict(change: Change, check: CheckResult) -> list[Step]:
 
 def _describe_treatment(block: Block, check: CheckResult) -> list[str]:
     if block.finding.lock and check.remediation:
-        from lockdoctor.remediation.cautions import describe_client_impact  # noqa: PLC0415
+        from lockdoctor.remediation.cautions import TWO_HOLDERS  # noqa: PLC0415
         from lockdoctor.remediation.messages import describe_action_result  # noqa: PLC0415  # only with --treat
 
         for treated in check.remediation.results_for_lock(block.finding.lock.lock.name):
             result = f"check --treat acted on it: {describe_action_result(treated)}"
-            return [result, describe_client_impact(treated.target)]
+            return [result, TWO_HOLDERS]
     return []

@@ -13,7 +13,7 @@ from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Pa
 from lockdoctor.core.evidence.holds import WithinLimit
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import Accepted, Severity, Verdict, VerdictKind
-from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.findings import CyclePart, LockReport
 from lockdoctor.core.report.notes import AcceptanceWithoutEffect
 from lockdoctor.core.report.report import Report
 from tests.support.factories.report_examples import a_mentioned_hold
@@ -228,3 +228,12 @@ def test_report_is_unchanged_without_acceptances() -> None:
     )
 
     assert apply_acceptances(report, [], LAST_DAY) is report
+
+
+def test_accepted_deadlock_covers_the_long_hold_in_it_but_no_other_finding() -> None:
+    kinds = VerdictKind.DEADLOCK, VerdictKind.LEAKED_LOCK, VerdictKind.LATE_RENEWAL
+    lock = replace(a_lock_with(*kinds), cycle=CyclePart(locks={b"/my-lock/orders": b"/my-lock/"}))
+
+    report = apply_acceptance(an_acceptance(verdict=VerdictKind.DEADLOCK), lock)
+
+    assert [verdict.kind for verdict in report.findings] == [VerdictKind.LATE_RENEWAL]

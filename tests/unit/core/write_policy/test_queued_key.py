@@ -83,7 +83,10 @@ def test_each_risk_in_a_report_protects_a_leaked_holder():
         "grace period": (queued(is_in_grace_period=True), "allow allow ask skip"),
         "few keepalives": (queued(replace(LEAKED, has_few_keepalives=True)), OFFERED),
         "no limit": (queued(SUSPECT), OFFERED),
-        "within its limit": (queued(SUSPECT, max_hold_s=3600.0), ONLY_BY_FORCE),
+        "not known to be over its limit": (
+            queued(SUSPECT, max_hold_s=3600.0),
+            "ask refuse skip skip",
+        ),
         "accepted": (queued(replace(LEAKED, accepted=accepted)), ONLY_BY_FORCE),
         "nearly declared": (replace(queued(), missed_by=b"/my-lock/Orders"), REFUSED),
     }

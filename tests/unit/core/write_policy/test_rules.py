@@ -14,7 +14,7 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.write_policy import reasons, rules
-from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, TreatFacts
+from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, Role, TreatFacts
 from lockdoctor.core.write_policy.reasons import NotTreated, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 from lockdoctor.core.write_policy.rules import KEY_RULES, SESSION_RULES, Outcome, decide
@@ -43,7 +43,8 @@ ACCEPTED = Accepted(date(2999, 1, 1), "known")
 SUSPECT = {"verdict": VerdictKind.SUSPECTED_LEAK, "status": "blocking", "is_proven": False}
 UNKNOWN = {"verdict": VerdictKind.UNDETERMINED, "status": "unknown", "is_proven": False}
 OUTSIDE, INSIDE = OtherKey(b"/services/a", is_outside=True), OtherKey(b"/l/b", is_outside=False)
-COMPANION = OUTSIDE._replace(is_companion=True)
+COMPANION, PRODUCT = (OUTSIDE._replace(role=role) for role in (Role.COMPANION, Role.PRODUCT))
+WAIT, SELF_WAIT = (INSIDE._replace(role=role) for role in (Role.WAIT, Role.SELF_WAIT))
 BLOCKING = {"statuses": frozenset({"blocking"})}
 PENDING = {**SUSPECT, "pending_limit_s": 3600.0}
 TREATABLE = TreatFacts(
@@ -74,7 +75,7 @@ ASKED, OFFERED = "ask refuse ask refuse", "ask refuse ask skip"
 FOR_READER = HolderWaits(b"/go-etcd-lock-rw/readers/am9i/1000")
 ONLY_BY_FORCE, ONLY_BY_NAME = "refuse refuse skip skip", "allow allow skip skip"
 ASKED_BY_NAME, REFUSED_BY_PREFIX = "ask refuse skip skip", "allow allow refuse refuse"
-OFFERED_BY_PREFIX = "allow allow ask skip"
+OFFERED_BY_PREFIX, ASKED_ONLY_BY_NAME = "allow allow ask skip", "ask refuse refuse refuse"
 
 KEY_CASES = {
     # rule: the facts and flags of its risk, its outcomes, and the nearest facts without the risk
@@ -89,7 +90,14 @@ KEY_CASES = {
     "waiter": ({"is_waiter": True}, {}, ONLY_BY_NAME, {}),
     "possible_waiter": ({"may_be_waiter": True}, {}, ONLY_BY_NAME, {}),
     "within_limit": (PENDING, BLOCKING, ONLY_BY_FORCE, SUSPECT),
-    "in_cycle": ({"is_in_cycle": True}, {}, ASKED_BY_NAME, {}),
+    "age_unknown": ({**PENDING, "may_be_over_limit": True}, {}, ASKED_BY_NAME, {}),
+    "in_cycle": ({"is_in_cycle": True}, {}, OFFERED, {}),
+    "in_young_cycle": (
+        {"has_cycle_partner": True},
+        {"action": Action.RELEASE},
+        "allow allow ask refuse",
+        {"is_wait_mutual": True},
+    ),
     "no_finding": (UNKNOWN, {}, ONLY_BY_FORCE, {}),
     "not_kept_alive": ({**UNKNOWN, "has_stopped": True}, {}, ASKED_BY_NAME, {}),
     "nearly_declared": ({"nearly_declared_by": b"/l/Job"}, {}, REFUSED, {}),
@@ -115,8 +123,24 @@ KEY_CASES = {
     "impossible_write": (revoked(alarm="CORRUPT"), {}, REFUSED, revoked(alarm="NOSPACE")),
     "unlisted_keys": (revoked(key_count=None), {}, REFUSED, {"lease": LeaseFacts(key_count=None)}),
     "too_many_keys": (revoked(key_count=11), {}, REFUSED, revoked(key_count=10)),
-    "keys_outside": (revoked(OUTSIDE), {}, REFUSED, {"lease": LeaseFacts(other_keys=(OUTSIDE,))}),
-    "other_keys": (revoked(INSIDE), {}, REFUSED, {"lease": LeaseFacts(other_keys=(INSIDE,))}),
+    "keys_outside": (
+        revoked(OUTSIDE),
+        {},
+        ASKED_ONLY_BY_NAME,
+        {"lease": LeaseFacts(other_keys=(OUTSIDE,))},
+    ),
+    "other_keys": (
+        revoked(INSIDE),
+        {},
+        ASKED_ONLY_BY_NAME,
+        {"lease": LeaseFacts(other_keys=(INSIDE,))},
+    ),
+    "product_key_on_lease": (
+        revoked(PRODUCT),
+        {},
+        REFUSED,
+        {"lease": LeaseFacts(other_keys=(PRODUCT,))},
+    ),
 }
 SESSION_CASES = {
     "impossible_write": (revoked(alarm="CORRUPT"), REFUSED),
@@ -142,7 +166,29 @@ def test_rule_for_keys_objects_to_its_risk_and_not_to_the_nearest_case(rule):
     assert is_forced == (bool(rule.forceable_in) or expected.startswith("allow allow"))
 
 
-@pytest.mark.parametrize("rule", SESSION_RULES, ids=lambda rule: rule.find_risk.__name__)
+PID_CASES = {"session_of_another_process": {"pid": 8}, "session_in_use": {"was_in_use": True}}
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("risk", [*PID_CASES.values(), {"pid": None}], ids=str)
+def test_pid_skips_a_session_of_another_process_or_in_use_even_with_force(risk, force):
+    own, flags = replace(SESSION, pid=7), {"pids": frozenset({7}), "force": force}
+
+    assert outcomes(replace(own, **risk), **flags) == ONLY_BY_NAME
+    assert (outcomes(own, **flags), outcomes(replace(own, **risk))) == (ALLOWED, ALLOWED)
+
+
+def test_pid_lets_only_a_prompt_ask_without_a_leak():
+    idle = Facts(lease_id=LEASE, verdict=VerdictKind.IDLE_SESSION, pid=7)
+
+    assert (outcomes(idle, pids=frozenset({7})), outcomes(idle)) == (OFFERED, ASKED_BY_NAME)
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [rule for rule in SESSION_RULES if rule.find_risk.__name__ not in PID_CASES],
+    ids=lambda rule: rule.find_risk.__name__,
+)
 def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session(rule):
     risk, expected = SESSION_CASES[rule.find_risk.__name__]
     risky = replace(SESSION, **risk)
@@ -179,12 +225,10 @@ def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session
         ({"lease": LeaseFacts(key_count=11)}, {}, "allow refuse allow refuse"),
         ({**UNKNOWN, "has_stopped": True, "waits_for": FOR_READER}, {}, ONLY_BY_FORCE),
         (revoked(COMPANION), {}, "allow refuse allow refuse"),
-        (revoked(INSIDE._replace(is_wait=True)), {}, "allow refuse allow refuse"),
-        (
-            {"verdict": VerdictKind.SELF_DEADLOCK, **revoked(INSIDE._replace(is_wait=True))},
-            {},
-            ONLY_BY_NAME,
-        ),
+        (revoked(WAIT), {}, ASKED_ONLY_BY_NAME),
+        ({"verdict": VerdictKind.SELF_DEADLOCK, **revoked(SELF_WAIT)}, {}, ONLY_BY_NAME),
+        ({"verdict": VerdictKind.SELF_DEADLOCK, **revoked(SELF_WAIT, WAIT)}, {}, ASKED_BY_NAME),
+        (revoked(PRODUCT), {"outside_keys": True}, ALLOWED),
         ({"waits_for": HolderWaits(b"/l/b")}, {"force": True}, "allow allow ask refuse"),
         ({"waits_for": HolderWaits(b"/l/b", True)}, {"force": True}, "allow allow ask refuse"),
         (
@@ -212,7 +256,13 @@ def list_risks(outcome, **flags):
     return {name for name, found in decide_each_risk(**flags).items() if found.outcome is outcome}
 
 
-WRITE_RISKS = {"impossible_write", "unlisted_keys", "too_many_keys", "keys_outside"}
+WRITE_RISKS = {
+    "impossible_write",
+    "unlisted_keys",
+    "too_many_keys",
+    "keys_outside",
+    "product_key_on_lease",
+}
 DATA_RISKS = {"data_under_a_lock", "unknown_kind"}
 
 
@@ -222,8 +272,9 @@ def test_whole_prefix_frees_only_known_locks_and_no_waiter_or_young_hold(caller,
     flags = {"whole_prefix": True, "caller": caller, "force": force}
     guesses = {"guessed_lock", "guessed_other_kind", "kind_from_another_config"}
     refused = {"product_key", *guesses, *DATA_RISKS, *WRITE_RISKS}
+    cycles = {"in_cycle", "in_young_cycle"} if caller is Caller.SCRIPT and not force else set()
 
-    assert list_risks(Outcome.REFUSE, **flags) == refused
+    assert list_risks(Outcome.REFUSE, **flags) == refused | cycles
     assert list_risks(Outcome.SKIP, **flags) == {"too_young", "waiter"}
 
 
@@ -247,7 +298,9 @@ def test_only_a_risk_that_asks_needs_an_answer():
 
 def test_each_risk_gives_one_reason():
     for name, decision in decide_each_risk(names=(LOCK,)).items():
-        assert len(decision.reasons) == (decision.outcome is Outcome.REFUSE), name
+        # A product's key is one of the lease's other keys too.
+        expected = (decision.outcome is Outcome.REFUSE) + (name == "product_key_on_lease")
+        assert len(decision.reasons) == expected, name
 
 
 @pytest.mark.parametrize("scope", [{}, {"whole_prefix": True}])
@@ -297,7 +350,7 @@ def test_whole_prefix_does_not_select_more_keyless_leases():
         assert outcomes(replace(SESSION, **risk), whole_prefix=True) == expected
 
 
-FORCE, RELEASE, TERMINAL = reasons.USE_FORCE, reasons.USE_RELEASE, reasons.USE_TERMINAL
+FORCE, TERMINAL = reasons.USE_FORCE, reasons.USE_TERMINAL
 
 
 @pytest.mark.parametrize(
@@ -309,11 +362,12 @@ FORCE, RELEASE, TERMINAL = reasons.USE_FORCE, reasons.USE_RELEASE, reasons.USE_T
         ({**UNKNOWN, "is_sampled_once": True}, TERMINAL.flags),
         ({**SUSPECT, "has_few_keepalives": True}, TERMINAL.flags),
         ({**PENDING, "has_few_keepalives": True}, FORCE.flags),
-        (revoked(OUTSIDE), RELEASE.flags),
-        (revoked(OUTSIDE, COMPANION), RELEASE.flags),
+        ({**PENDING, "may_be_over_limit": True}, TERMINAL.flags),
+        (revoked(OUTSIDE), TERMINAL.flags),
         (revoked(COMPANION), TERMINAL.flags),
-        (revoked(INSIDE), RELEASE.flags),
-        (revoked(INSIDE._replace(is_companion=True)), TERMINAL.flags),
+        (revoked(INSIDE), TERMINAL.flags),
+        (revoked(key_count=11), None),
+        (revoked(key_count=None), None),
     ],
 )
 def test_refused_script_is_pointed_to_the_mildest_override(facts, expected):
@@ -323,11 +377,11 @@ def test_refused_script_is_pointed_to_the_mildest_override(facts, expected):
 
 
 def test_refusal_at_a_prompt_suggests_no_flag_that_would_skip_the_question():
-    facts = replace(LEAK, **SUSPECT, **revoked(OUTSIDE))
+    facts = replace(LEAK, **SUSPECT, **revoked(key_count=11))
 
     decision = decide(facts, Request(caller=Caller.PROMPT, names=(LOCK,)))
 
-    assert decision.reasons == (reasons.OutsideKeys(1, OUTSIDE.key),)
+    assert decision.reasons == (reasons.TooManyKeys(11, 10),)
 
 
 @pytest.mark.parametrize(

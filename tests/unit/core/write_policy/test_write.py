@@ -11,7 +11,7 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy import write as policy
-from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey
+from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, Role
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.core.write_policy.rules import ASK, OK, REFUSE, Outcome
 from lockdoctor.core.write_policy.write import DEFAULT_WRITES, PROMPT_ONLY, choose_write
@@ -21,19 +21,28 @@ LEAK = Facts(
     key=b"/l/job/7", lock=b"/l/job", lease_id=LEASE, verdict=VerdictKind.LEAKED_LOCK, is_proven=True
 )
 REGISTRATION = OtherKey(b"/services/web-1", is_outside=True)
-COMPANION = OtherKey(b"/l/job/holders", is_outside=False, is_companion=True)
-WAIT = OtherKey(b"/l/mail/7", is_outside=False, is_wait=True)
+COMPANION = OtherKey(b"/l/job/holders", is_outside=False, role=Role.COMPANION)
+WAIT = OtherKey(b"/l/mail/7", is_outside=False, role=Role.WAIT)
+SELF_WAIT, JOB, SHORT_JOB, LEADER, PRODUCT = (
+    OtherKey(b"/l/x/7", is_outside=False, role=role)
+    for role in (Role.SELF_WAIT, Role.HOLD, Role.HEALTHY_HOLD, Role.LEADER, Role.PRODUCT)
+)
 BY_NAME = Request(names=(LEAK.lock,), force=True)
 """With --force, so that only the table decides."""
 BY_ID = Request(leases=(LEASE,), force=True)
 
 
 def a_lease(*others, holds_ever=None, selected=1):
-    return LeaseFacts(key_count=selected + len(others), other_keys=others, hold_count=holds_ever)
+    is_one = holds_ever and holds_ever == 1
+    return LeaseFacts(key_count=selected + len(others), other_keys=others, has_had_one_hold=is_one)
 
 
 def leak(**facts):
     return [replace(LEAK, **facts)]
+
+
+def in_cycle(*others, expected="leak or deadlock", **facts):
+    return leak(has_cycle_partner=True, **facts), a_lease(*others), BY_NAME, expected, "refuse"
 
 
 CASES = {
@@ -88,15 +97,34 @@ CASES = {
         "release",
         "release",
     ),
-    "cycle": (leak(), a_lease(WAIT), BY_NAME, "leak or deadlock", "refuse"),
-    "leader in a cycle": (
-        leak(is_named_like_leader=True),
-        a_lease(WAIT),
+    "cycle": in_cycle(WAIT),
+    "between retries": in_cycle(),
+    "cycle with a verdict": (
+        leak(is_in_cycle=True),
+        a_lease(),
         BY_NAME,
         "leak or deadlock",
         "refuse",
     ),
-    "replica in a cycle": (leak(), a_lease(WAIT, REGISTRATION), BY_NAME, "release", "refuse"),
+    "self-deadlock": (leak(), a_lease(SELF_WAIT), BY_NAME, "leak or deadlock", "refuse"),
+    "leader's name in a cycle": in_cycle(WAIT, is_named_like_leader=True),
+    "replica in a cycle": in_cycle(WAIT, REGISTRATION, SHORT_JOB),
+    "replica with a job in a cycle": in_cycle(JOB, expected="only leak"),
+    "leading replica in a cycle": in_cycle(LEADER, expected="only leak"),
+    "product's session in a cycle": in_cycle(PRODUCT, expected="only leak"),
+    "cycle at --max-keys": in_cycle(*[REGISTRATION] * 9),
+    "cycle over --max-keys": (
+        *in_cycle(*[REGISTRATION] * 10)[:3],
+        "only leak",
+        "refuse for several reasons",
+    ),
+    "other lock of a session in a cycle": (
+        leak(is_wait_mutual=True),
+        a_lease(),
+        BY_NAME,
+        "release",
+        "refuse",
+    ),
     "leader": (leak(is_election=True), a_lease(), BY_NAME, "release or revoke", "refuse"),
     "leader's name": (
         leak(is_named_like_leader=True),
@@ -107,14 +135,13 @@ CASES = {
     ),
     "leader on a replica": (
         leak(is_election=True),
-        a_lease(REGISTRATION),
+        a_lease(REGISTRATION, JOB),
         BY_NAME,
         "only release",
         "refuse",
     ),
     "companion key": (leak(), a_lease(COMPANION), BY_NAME, "release 1", "refuse"),
     "hidden keys": (leak(), LeaseFacts(key_count=None), BY_NAME, "release", "refuse"),
-    "between retries": (leak(is_wait_mutual=True), a_lease(), BY_NAME, "release", "refuse"),
     "two leaks on a session": (leak() * 2, a_lease(selected=2), BY_NAME, "release", "release"),
     "no proof": (leak(), a_lease(), BY_NAME, "release", "release"),
     "an earlier hold": (leak(), a_lease(holds_ever=2), BY_NAME, "release", "release"),
@@ -169,7 +196,7 @@ LEASES = st.builds(
     st.lists(st.sampled_from([REGISTRATION, COMPANION, WAIT]), unique=True),
     st.sampled_from([None, 1, 2]),
 ) | st.just(LeaseFacts(key_count=None))
-FLAGS = ("is_election", "has_lease_per_hold", "is_shared_in_source", "is_wait_mutual")
+FLAGS = ("is_election", "has_lease_per_hold", "is_shared_in_source", "has_cycle_partner")
 HOLDS = st.builds(leak, **dict.fromkeys(FLAGS, st.booleans()))
 
 
@@ -191,13 +218,15 @@ def test_alternative_is_what_how_revoke_would_do(selected, lease):
     write = choose_write(selected, lease, request)
 
     explicit = choose_write(selected, lease, replace(request, action=Action.REVOKE))
-    if write.action is Action.RELEASE:
-        assert write.alternative == (explicit if explicit.outcome <= Outcome.ASK else None)
+    if write.alternative:
+        assert write.alternative == explicit._replace(outcome=Outcome.ASK)
 
 
-def test_only_the_waits_of_a_cycle_are_deleted_together_with_the_hold():
-    request = replace(BY_NAME, action=Action.REVOKE, outside_keys=True)
+@pytest.mark.parametrize("caller", Caller)
+@pytest.mark.parametrize("action", [None, *(Action.REVOKE, Action.RELEASE)])
+def test_waits_may_come_and_go_only_if_a_person_chose_to_end_the_session(caller, action):
+    request = replace(BY_NAME, caller=caller, action=action)
 
-    write = choose_write(leak(), a_lease(WAIT, REGISTRATION), request)
+    write = choose_write(leak(), a_lease(holds_ever=1), request)
 
-    assert (write.others, write.guarded) == ((WAIT.key, REGISTRATION.key), (WAIT.key,))
+    assert write.follows_waits is (caller is Caller.PROMPT and action is Action.REVOKE)

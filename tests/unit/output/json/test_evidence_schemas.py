@@ -137,6 +137,11 @@ REASONS = {
     "too-many-keys",
     "too-young",
     "ttl-changed",
+    "cycle-ended",
+    "wait-granted",
+    "proof-lost",
+    "product-key-on-lease",
+    "session-has-work",
 }
 
 

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.cli import main
-from lockdoctor.commands.revoke.options import SelectionFlags
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.revoke.runner import build_selection
 from lockdoctor.core.locks.locks import Basis, Kind, Recipe
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding
@@ -150,7 +151,7 @@ def test_revoke_command_raises_max_unless_the_user_set_it(count, flags, expected
     line = revoke_command(NO_USER_FLAGS, flags=flags, prefixes=[b"/a/"], count=count)
 
     assert line == f"{REVOKE} --prefix /a/{expected}"
-    assert SelectionFlags().max_targets == DEFAULT_MAX_TARGETS
+    assert build_selection(RevokeFlags()).max_targets == DEFAULT_MAX_TARGETS
 
 
 @pytest.mark.parametrize(

@@ -95,7 +95,7 @@ def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
     step, *_ = revoke_steps(incident.run("scan /shop/ --max-hold 90m"))
     prompt = unwrapped(incident.run(step, typed=""))
 
-    assert "is not proven over its limit of 1h30m" in prompt
+    assert "not known to be over its limit of 1h30m" in prompt
     assert "type the lock name to confirm" in prompt
 
 
@@ -247,20 +247,22 @@ def test_mail_in_a_grace_period_has_the_locks_step(incident, configure):
     assert "Look again" not in mail
 
 
-def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident, monkeypatch):
+def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident):
     """Otherwise a fast winner could release the awaited lock before the session has ended."""
     sessions = start_cycle(incident, OTHER_LEAK, LEAK)
     step, *_ = revoke_steps(incident.run("scan /shop/"))
-    revoke, left = EtcdWriter.revoke, []
+    revoke, left, before = EtcdWriter.revoke, [], keys_of(incident)
 
     def note_keys(_, lease_id):
         left.extend(keys_of(incident))
         return revoke(lease_id)
 
-    monkeypatch.setattr(EtcdWriter, "revoke", note_keys)
-    incident.run(step, typed=OTHER_LEAK)
+    # Undo this before the incident ends, or it would restore the fake in place of the real method.
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdWriter, "revoke", note_keys)
+        incident.run(step, typed=OTHER_LEAK)
 
-    assert set(left) == {f"{name}/{sessions[LEAK]:x}" for name in sessions}
+    assert set(left) == before
     assert incident.cluster.lease_ids == {sessions[LEAK]}
 
 
@@ -304,7 +306,7 @@ def test_registration_that_may_not_be_read_hides_no_cycle_from_a_person(incident
     incident.run(f"revoke {LEAK} --how release --yes")
 
     assert f"lockdoctor init {OTHER_LEAK}/ {LEAK}/ (asks" in unwrapped(shown)
-    assert "If that is a deadlock, skip this" in unwrapped(prompt)
+    assert "If it is a deadlock, both jobs then run" in unwrapped(prompt)
     assert (incident.status, keys_of(incident)) == (1, before)
 
 
@@ -327,14 +329,14 @@ def test_deadlock_that_a_scan_sees_only_in_part_leaves_the_write_to_the_prompt(i
     assert "Its session is also waiting for /stock/9" in unwrapped(screen)
 
 
-def test_prompt_says_that_a_waiting_holder_would_go_on_without_its_lock(incident):
+def test_prompt_says_that_the_holder_may_only_be_waiting(incident):
     incident.lock(OTHER_LEAK)
     incident.lock(OTHER_LEAK, incident.lock(LEAK))
     incident.lock(LEAK)
 
     prompt = incident.run(f"revoke {LEAK} --how release", typed="")
 
-    assert "and would go on without this lock" in unwrapped(prompt)
+    assert "the holder may only be waiting" in unwrapped(prompt)
 
 
 def test_locks_of_earlier_deadlocks_delay_no_mail_about_the_next(incident, configure):

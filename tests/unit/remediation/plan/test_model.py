@@ -19,6 +19,7 @@ from lockdoctor.core.write_policy.reasons import (
     AcceptedFinding,
     HolderIsWaiting,
     KeysUnseen,
+    KeysUnseenNeedHow,
     KindUnknown,
     NotFlagged,
     QueuePositionLost,
@@ -291,7 +292,7 @@ def test_holder_is_ordered_before_its_waiters() -> None:
         (FailedSample(lease_id=HOLDER, reason="denied"), KeysUnseen("denied")),
         (
             a_lease_sample(attached_keys=None),
-            KeysUnseen(None),
+            KeysUnseenNeedHow(None),
         ),
     ],
 )

@@ -50,25 +50,17 @@ def test_wait_that_forms_no_cycle_gets_no_such_question(incident):
 
     screen = unwrapped(incident.run(f"revoke {A}", f"{A}\n"))
 
-    assert f"may only be stuck behind {B}" in screen
+    assert f"also queues for {B}" in screen
     assert "deadlock" not in screen
     assert f"{A}/{worker:x}" not in keys_of(incident)
 
 
-@pytest.mark.parametrize("line", [f"revoke {A}", f"revoke {A} --how revoke"])
-def test_prompt_says_when_the_losers_lock_does_not_fail(incident, line):
-    form_cycle(incident)
-
-    assert "not with Go's client 3.4" in unwrapped(incident.run(line, "\n"))
-
-
-def test_replica_in_a_cycle_loses_only_the_key(incident):
+def test_replica_in_a_cycle_loses_only_the_key_if_it_has_leaked(incident):
     session = form_cycle(incident)[0]
     incident.cluster.put(b"/services/web-1", b"up", session)
 
-    screen = unwrapped(incident.run(f"revoke {A}", f"{A}\n"))
+    incident.run(f"revoke {A}", "leak\n")
 
-    assert "skip this and restart one" in screen
     assert len(keys_of(incident)) == 4
     assert session in incident.cluster.lease_ids
 
@@ -85,12 +77,12 @@ def test_script_is_refused_in_a_cycle_and_prints_both_writes(incident, flags):
     assert len(keys_of(incident)) == 2
 
 
-def test_script_that_may_not_end_a_deadlocked_session_is_told_to_restart_it(incident):
-    incident.cluster.put(b"/services/web-1", b"up", form_cycle(incident)[0])
+def test_refused_script_is_not_told_to_end_a_session_that_has_other_work(incident):
+    incident.lock("/shop/report", form_cycle(incident)[0])
 
-    screen = incident.run(f"revoke {A} --force --yes")
+    steps = revoke_steps(incident.run(f"revoke {A} --force --yes"))
 
-    assert "If it is a deadlock, restart one holder." in unwrapped(screen)
+    assert [step.partition("--how ")[2] for step in steps] == ["release"]
     assert len(keys_of(incident)) == 5
 
 
@@ -151,14 +143,6 @@ def test_prefix_asks_about_a_waiting_holder_after_the_others(incident):
 
     assert screen.index(f"[1/2] Revoke {B}") < screen.index(f"[2/2] Free {A}")
     assert hold not in keys_of(incident)
-
-
-def test_prompt_advises_a_restart_if_two_holders_retry_each_others_locks(incident):
-    block_a_retrying_worker(incident, is_mutual=True)
-
-    screen = unwrapped(incident.run("revoke -p /shop/ --window 35s", "\n\n"))
-
-    assert screen.count("skip this and restart one") == 2
 
 
 @pytest.mark.parametrize(("target", "is_freed"), [("-p /shop/", False), (A, True)])

@@ -13,7 +13,7 @@ from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, TreatSettings
-from lockdoctor.core.write_policy.reasons import NearlyDeclared, NotOverLimit
+from lockdoctor.core.write_policy.reasons import AgeUnknown, NearlyDeclared
 from lockdoctor.remediation.cautions import list_doubts
 from lockdoctor.remediation.plan.model import Doubt, Selection
 from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
@@ -122,16 +122,16 @@ def test_blocking_hold_under_its_limit_is_listed_and_no_command_is_suggested(wor
     plan, commands = revoke(None, *words, "--max-hold", "1h", waiters=1)
 
     assert (plan.targets, plan.offered, plan.refused) == ((), (), ())
-    assert [(lock.lock, lock.reason) for lock in plan.left_alone] == [(JOB, NotOverLimit(3600.0))]
+    assert [(lock.lock, lock.reason) for lock in plan.left_alone] == [(JOB, AgeUnknown(3600.0))]
     assert list(commands.include_left_alone(plan.left_alone)) == []
 
 
-@pytest.mark.parametrize("words", [(), ("--verdict", "blocking", "--yes")])
-def test_named_blocking_hold_under_its_limit_needs_force(words):
+@pytest.mark.parametrize("words", [("--yes",), ("--verdict", "blocking")])
+def test_script_is_refused_a_named_blocking_hold_under_its_limit(words):
     plan, _ = revoke(ConfigTable(JOB, LONG_JOB, scope=Scope.NAME), JOB.decode(), *words, waiters=1)
 
     assert (plan.targets, plan.offered) == ((), ())
-    assert [refusal.reasons for refusal in plan.refused] == [(NotOverLimit(6 * 3600.0),)]
+    assert [refusal.reasons for refusal in plan.refused] == [(AgeUnknown(6 * 3600.0),)]
 
 
 @pytest.mark.parametrize(

@@ -29,8 +29,7 @@ def test_script_takes_no_session_of_a_growing_pool_even_if_it_timed_out(incident
     screen = incident.run(SCRIPT)
 
     assert {*pool, *others} <= incident.cluster.lease_ids
-    (step,) = revoke_steps(screen)
-    assert "--sessions" in step
+    assert (revoke_steps(screen), "add --pid" in screen) == ([], True)
     assert "--force" not in screen
 
 

@@ -105,13 +105,12 @@ def test_script_is_refused_the_keyless_lease_that_a_release_left(incident):
     assert (incident.status, incident.cluster.lease_ids) == (1, {session})
 
 
-@pytest.mark.parametrize("flags", ["", "--force", "--whole-prefix -p /shop/"])
-def test_plan_for_a_key_alone_prints_the_command_that_ends_the_session(incident, flags):
+def test_result_for_a_key_alone_prints_the_command_that_ends_the_session(incident):
     leak_between_jobs(incident)
-    target = "" if "--whole-prefix" in flags else LOCK
+    (session,) = incident.cluster.lease_ids
 
-    (step,) = revoke_steps(incident.run(f"revoke {target} {flags}", "\n"))
-    incident.run(step, f"{LOCK}\n")
+    (step,) = revoke_steps(incident.run(f"revoke {LOCK}", f"{LOCK}\n"))
+    incident.run(step, f"{session:x}\n")
 
     assert incident.cluster.lease_ids == set()
 
@@ -213,7 +212,7 @@ def test_sharing_that_the_source_showed_keeps_the_session_of_that_hold(incident)
     incident.lock(name)
     incident.run(f"revoke {name} {OVER} --yes")
 
-    assert "session is shared" in unwrapped(plan)
+    assert "ends its shared session" in unwrapped(plan)
     assert (incident.cluster.key_names, incident.cluster.lease_ids) == (set(), {session})
 
 

@@ -66,11 +66,11 @@ def test_named_waiter_that_acquires_the_lock_is_left_alone(incident):
     assert (incident.status, cluster.lease_ids) == (1, {waiter})
 
 
-def test_force_by_name_waits_for_no_proof(incident):
+def test_force_by_name_with_how_waits_for_no_proof(incident):
     crashed, *healthy = (incident.lock("/l/job") for _ in range(3))
     incident.cluster.stop_renewing(crashed)
 
-    incident.run("revoke /l/job --force --yes")
+    incident.run("revoke /l/job --force --how revoke --yes")
 
     assert incident.took_s < 5  # one keepalive period
     assert incident.cluster.lease_ids == set(healthy)

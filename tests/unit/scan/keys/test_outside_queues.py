@@ -318,7 +318,7 @@ def test_person_who_names_a_standbys_lock_is_shown_the_wait_and_asked(incident, 
 
     screen = incident.run("revoke /pay/orders --max-hold 10m", typed=typed)
 
-    assert "may only be stuck behind /stock/eu" in unwrapped(screen)
+    assert "also queues for /stock/eu" in unwrapped(screen)
     freed = {b"/pay/orders/%x" % blocked} if typed == "/pay/orders\n" else set()
     assert keys - incident.cluster.key_names == freed
 

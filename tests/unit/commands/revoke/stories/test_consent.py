@@ -146,14 +146,15 @@ def test_keepalives_of_an_earlier_scan_count_only_at_a_prompt(target, flags, may
 @pytest.mark.parametrize(
     ("flags", "is_sampled"),
     [
-        ({"target": [LOCK]}, False),
-        ({"prefix": ["/l/"]}, True),
-        ({"target": [LOCK], "min_held_s": 10.0}, True),
-        ({"target": [LOCK], "prefix": ["/l/"], "sessions": True}, True),
+        ({"target": [LOCK], "how": "release"}, False),
+        ({"target": [LOCK]}, True),
+        ({"prefix": ["/l/"], "how": "release"}, True),
+        ({"target": [LOCK], "how": "release", "min_held_s": 10.0}, True),
+        ({"target": [LOCK], "how": "revoke", "prefix": ["/l/"], "sessions": True}, True),
     ],
     ids=str,
 )
-def test_force_skips_sampling_only_if_names_alone_select_the_targets(flags, is_sampled):
+def test_script_with_force_skips_sampling_only_if_it_has_how_and_only_names(flags, is_sampled):
     request = scan_request(force=True, yes=True, **flags)
 
     assert (request.window_s > 0, request.may_follow_up) == (is_sampled, not is_sampled)

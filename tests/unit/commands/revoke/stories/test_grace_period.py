@@ -15,7 +15,7 @@ from tests.support.fakes import cluster as fakes
 LIMIT_S = 600
 CONFIG = f'[[prefix]]\nprefix = "/v/"\nkind = "lock"\nmax_hold = "{LIMIT_S}s"\n'
 SCRIPT = "revoke -p /v/ --how release --yes"
-CAUTION = "its holder was stuck behind another lock"
+CAUTION = "Its session recently waited for another lock"
 
 
 @pytest.fixture
@@ -209,7 +209,7 @@ def test_plan_does_not_suggest_yes_for_a_worker_that_still_waits(incident):
 
     screen = unwrapped(incident.run("revoke /v/orders --how release"))
 
-    assert "may only be stuck behind" in screen
+    assert "the holder may only be waiting" in screen
     assert "--yes" not in screen
 
 

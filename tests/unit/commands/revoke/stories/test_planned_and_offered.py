@@ -176,10 +176,10 @@ def test_deadlocked_lease_with_other_keys_is_refused():
     run_remediation_scenario(scenario)
 
 
-def test_prefix_suggests_each_side_of_a_deadlock_but_plans_nothing():
+def test_script_under_a_prefix_suggests_each_side_of_a_deadlock_but_plans_nothing():
     async def scenario(fixture):
         deadlock(fixture)
-        plan, _ = await fixture.command("-p", "/l/")
+        plan, _ = await fixture.command("-p", "/l/", "--yes")
 
         assert (plan.targets, plan.offered) == ((), ())
         assert [lock.status for lock in plan.left_alone] == ["deadlock"] * 2

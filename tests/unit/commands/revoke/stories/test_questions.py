@@ -120,9 +120,9 @@ def test_cautions_for_every_target_come_once_and_each_question_says_if_its_sessi
     screen = unwrapped(incident.run("revoke -p /l/", SKIP_ALL))
 
     introduction, *questions = re.split(r"\[\d/4\]", screen)
-    assert introduction.count("two holders") == screen.count("two holders") == 1
+    assert introduction.count("a long job") == screen.count("a long job") == 1
     assert ["also ends" in question for question in questions] == [False, False, True, True]
-    assert ["--how release" in question for question in questions] == [False, False, True, False]
+    assert ["--how release" in question for question in questions] == [False, False, True, True]
 
 
 @pytest.mark.parametrize("command", ["revoke --all-keys --dry-run", "init"])
@@ -149,3 +149,20 @@ def test_each_lock_of_one_session_shows_its_own_hold_time(incident):
     assert rows == [("north", "25"), ("south", "5")]
     assert "and 1 more lock (" in screen
     assert "held 25m" not in screen
+
+
+@pytest.mark.parametrize(("has_seen_it_begin", "is_asked"), [(False, True), (True, False)])
+def test_named_hold_within_its_limit_is_asked_about_if_it_may_be_older(
+    incident, has_seen_it_begin, is_asked
+):
+    Path("lockdoctor.toml").write_text('[[lock]]\nname = "/l/job"\nmax_hold = "1h"\n')
+    if has_seen_it_begin:
+        incident.lock("/l/other")
+        incident.run("scan /l/")
+    holder = incident.lock("/l/job")
+    incident.lock("/l/job")
+
+    screen = unwrapped(incident.run("revoke /l/job", "/l/job\n"))
+
+    assert ("not known to be over its limit of 1h" in screen) is is_asked
+    assert (f"/l/job/{holder:x}" not in keys_of(incident)) is is_asked

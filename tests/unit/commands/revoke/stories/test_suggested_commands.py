@@ -370,15 +370,13 @@ def test_command_suggested_for_refused_quarantine_keeps_how_and_dry_run():
 
 
 @pytest.mark.parametrize("is_leak", [True, False])
-def test_idle_sessions_get_a_command_that_asks_and_only_if_sessions_leak(is_leak):
+def test_idle_sessions_of_unknown_processes_get_no_command(is_leak):
     async def scenario(fixture):
         idle = {fixture.session() for _ in range(50 if is_leak else 12)}
         lock(fixture)
         plan, commands = await fixture.command("--sessions", "-p", "/l/", "--yes")
-        plans = [await paste(fixture, line) for line in printed_commands(plan, commands)]
 
-        assert [other.targets for other in (plan, *plans)] == [()] * (1 + is_leak)
-        offered = {target.lease_id for other in plans for target in other.offered}
-        assert offered == (idle if is_leak else set())
+        assert (plan.targets, plan.idle_sessions) == ((), len(idle))
+        assert list(printed_commands(plan, commands)) == []
 
     run_remediation_scenario(scenario)
