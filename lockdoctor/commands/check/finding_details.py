@@ -24,7 +24,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_context
 from lockdoctor.output.messages.several_findings import explain_cycle
-from lockdoctor.output.messages.steps import Step, group_alternatives, line_steps
+from lockdoctor.output.messages.steps import Step, line_steps
 from lockdoctor.output.rows import MAX_ROWS
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
@@ -98,17 +98,7 @@ def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
     known = line_steps((*explain_cycle(unflagged), *block.holder, *block.code))
     # Once the holder is known, no step says to look first, and the hold may be a healthy job.
     caution = [HOW_TO_TELL] if steps and block.is_log_next else []
-    return [*map(format_step, known), *caution, *_format_steps(steps)]
-
-
-def _format_steps(steps: Sequence[Step]) -> Iterator[str]:
-    """Yield a line for each step. Choices are listed under their heading."""
-    for first, *others in group_alternatives(steps):
-        if first.is_choice:
-            yield f"{first.label}:"
-            yield from (f"  {step.command}" for step in (first, *others))
-        else:
-            yield format_step(first)
+    return [*map(format_step, known), *caution, *map(format_step, steps)]
 
 
 def format_step(step: Step) -> str:

@@ -19,10 +19,11 @@ E = TypeVar("E", bound=Evidence)
 RESTART_COST = "which interrupts its other work"
 """Follows any advice to restart a process. The same process may be running a healthy long job."""
 
+END_LEAKED_SESSIONS = f"Revoke the leaked sessions, or restart their process, {RESTART_COST}."
+
 _CLOSE_SESSIONS = (
     "Find where a session is created and never closed, including after Lock times out (in Go:"
-    f" NewSession without Close). Fix the code and restart the process, {RESTART_COST}. Its leases"
-    " then expire."
+    f" NewSession without Close), and fix the code. {END_LEAKED_SESSIONS}"
 )
 _OTHERWISE_CLOSE = f"If not, f{_CLOSE_SESSIONS[1:]}"
 _FIND_FAILING_REVOKES = (

@@ -60,8 +60,6 @@ class CyclePart(Struct, frozen=True, kw_only=True):
     """The names of all locks in the cycle, sorted, each with the prefix that was scanned for it."""
     is_within_own_limit: bool = False
     """Whether the hold has a limit from a [[lock]] table, and is not proven to exceed it."""
-    has_only_cycle_keys: bool = False
-    """Whether the lease is known to have no key but this hold and its waits in the cycle."""
 
     @property
     def first_lock(self) -> bytes:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple, TypeAlias
@@ -234,20 +233,11 @@ class _WaitAnalyzer:
     def _describe_parts(self, lock_ids: Collection[LockId]) -> dict[LockId, CyclePart]:
         """Return each lock's part in a cycle of several sessions."""
         reports = [self.reports[lock] for lock in sorted(lock_ids, key=lambda lock: lock.name)]
-        waiting_keys: dict[LeaseId, set[bytes]] = defaultdict(set)
-        for key in (key for report in reports for key in report.lock.waiters):
-            waiting_keys[key.lease_id].add(key.key)
         prefixes = {report.lock.name: report.prefix for report in reports}
-        parts = {}
-        for report in reports:
-            holder = report.lock.keys[0]
-            attached = set(report.holder_trace.attached_keys if report.holder_trace else ())
-            parts[report.lock.id] = CyclePart(
-                has_only_cycle_keys=attached - waiting_keys[holder.lease_id] == {holder.key},
-                locks=prefixes,
-                is_within_own_limit=self._is_within_own_limit(report.lock.id),
-            )
-        return parts
+        return {
+            lock: CyclePart(locks=prefixes, is_within_own_limit=self._is_within_own_limit(lock))
+            for lock in lock_ids
+        }
 
     def find_unconfirmed_cycle(self, released_families: Collection[LockId]) -> list[CycleNote]:
         """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.builder import (
@@ -13,7 +13,7 @@ from lockdoctor.output.html.builder import (
     join_markup,
     tag,
 )
-from lockdoctor.output.messages.steps import Step, group_alternatives
+from lockdoctor.output.messages.steps import Step
 
 
 def folded_step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
@@ -21,7 +21,7 @@ def folded_step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
     steps = list(steps)
     shown = next((number for number, step in enumerate(steps, 1) if step.command), len(steps))
     # One visible command of several choices would look like the one to run.
-    if steps and steps[shown - 1].is_choice:
+    if sum(step.is_revoke for step in steps[shown - 1 : shown + 1]) > 1:
         return step_list(steps, user_flags)
     first = step_list(steps[:shown], user_flags)
     if not (rest := steps[shown:]):
@@ -35,12 +35,11 @@ def step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
     def label(step: Step) -> Markup:
         return join_markup((step.label, tag("small", step.note) if step.note else None))
 
-    def content(group: Sequence[Step]) -> Markup:
-        commands = (code_block(step.command, user_flags) for step in group if step.command)
-        return join_markup((group[0].text, *commands))
+    def content(step: Step) -> Markup:
+        command = code_block(step.command, user_flags) if step.command else None
+        return join_markup((step.text, command))
 
-    groups = group_alternatives(steps)
-    return definition_list(((label(group[0]), content(group)) for group in groups), "steps")
+    return definition_list(((label(step), content(step)) for step in steps), "steps")
 
 
 def code_block(text: str, user_flags: UserFlags) -> Markup:

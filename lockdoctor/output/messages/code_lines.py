@@ -49,6 +49,7 @@ from lockdoctor.output.messages.clients import (
 )
 from lockdoctor.output.messages.cycle_stacks import describe_lock_waits
 from lockdoctor.output.messages.findings import underlying_leak
+from lockdoctor.output.messages.holder import list_leaking_pids
 
 CODE, STACK, FIX = "Code", "Stack", "Fix"
 
@@ -266,6 +267,8 @@ def _doubt(finding: Finding, listed: CodeList, *, is_brief: bool) -> str:
 
 def _describe_restart(finding: Finding, report: Report) -> str:
     """Return sentences, with a leading space, on what to restart and when the lock will expire."""
+    if finding.verdict.kind in SESSION_LEAKS and list_leaking_pids(report):
+        return ""  # a step ends the sessions without a restart
     leases = set(finding.verdict.leases)
     owners = (client for client in merge_clients(report) if leases & client.leases)
     # By default a dump is named after its address, and "restart host:6060" would make no sense.

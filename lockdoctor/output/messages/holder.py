@@ -281,9 +281,9 @@ def keepalive_process_lines(
         kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
         # A goroutine dump may not show every lease ID, so one lease is enough for a process that is
         # known only from a dump.
-        if is_leak:
+        if is_leak and not client.leases.isdisjoint(leases):
             needed = min(needed, len(leases)) if client.local else 1
-        if kept < needed or client.leases.isdisjoint(leases):
+        if kept < needed:
             continue
         only_receives = client.only_receives(counted)
         may_hide = (client.local is None or only_receives) and kept < len(counted)
@@ -310,11 +310,11 @@ def _widen_to_keyless(report: Report, leases: Collection[LeaseId]) -> set[LeaseI
     return set() if keyless.isdisjoint(leases) else keyless
 
 
-def list_leaking_pids(report: Report, leases: Collection[LeaseId]) -> list[int]:
-    """Return the local processes behind a session leak, those with the most sessions first."""
-    keyless = _widen_to_keyless(report, leases)
+def list_leaking_pids(report: Report) -> list[int]:
+    """Return the local processes that keep several keyless leases alive, by how many they keep."""
+    keyless = {session.trace.lease_id for session in report.sessions}
     processes = (client.local for client in merge_clients(report) if client.local)
-    kept = {it.pid: len(it.leases & keyless) for it in processes if it.leases.intersection(leases)}
+    kept = {process.pid: len(process.leases & keyless) for process in processes}
     # One or two keyless leases may be a healthy replica's own sessions, between two holds.
     return sorted((pid for pid in kept if kept[pid] >= MIN_KEYLESS_LEASES), key=lambda p: -kept[p])
 

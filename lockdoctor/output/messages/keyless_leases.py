@@ -66,16 +66,6 @@ def has_many_keyless_leases(report: Report) -> bool:
     return kinds.count(VerdictKind.EXPIRING) >= MANY_KEYLESS
 
 
-def are_keyless_leases_growing(report: Report) -> bool:
-    """Return whether the number of keyless leases has grown since an earlier scan."""
-    before = report.previous_keyless_count
-    return (
-        before is not None
-        and len(report.sessions) > before.leases
-        and may_be_leaked_sessions(report)
-    )
-
-
 def may_be_leaked_sessions(report: Report) -> bool:
     """Return whether there is no session finding yet, but enough live keyless leases for one."""
     if _has_session_finding(report):

@@ -23,9 +23,8 @@ from lockdoctor.output.messages.block import Block, list_blocks
 from lockdoctor.output.messages.code_lines import find_code_answer
 from lockdoctor.output.messages.cycle_steps import list_cycle_steps
 from lockdoctor.output.messages.findings import brief_title, underlying_leak
-from lockdoctor.output.messages.holder import has_searched, is_holder_known, keepalive_process_lines
+from lockdoctor.output.messages.holder import has_searched, is_holder_known
 from lockdoctor.output.messages.keyless_leases import (
-    are_keyless_leases_growing,
     may_be_leaked_sessions,
 )
 from lockdoctor.output.messages.resolved import list_unused_locks
@@ -34,6 +33,7 @@ from lockdoctor.output.messages.stack_steps import add_stack_steps
 from lockdoctor.output.messages.steps import (
     ASKS_EACH,
     DEFAULT_WINDOW_S,
+    FIND_PROCESS,
     Purpose,
     Step,
     end_sessions,
@@ -88,33 +88,32 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         # the steps for a scanned lock.
         if blocks:
             steps += blocks[0].steps
-        keyless = [session.trace.lease_id for session in report.sessions]
-        if are_keyless_leases_growing(report) and not keepalive_process_lines(
-            report, keyless, is_leak=False
-        ):
-            steps.append(find_process(report))
     steps = _shorten(steps)
     if has_several and (in_cycles := [lock for block in blocks for lock in block.cycle_locks]):
         own = list_cycle_steps(in_cycles, report)
         steps = _merge_steps(own, steps) if blocks[0].cycle_locks else _merge_steps(steps, own)
-    steps = _add_session_steps(steps, blocks)
-    # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
-    # remain, and the user may only now be following the step that finds their process.
-    if report.local_processes and may_be_leaked_sessions(report):
-        steps += end_sessions([session.trace.lease_id for session in report.sessions], report)
+    steps = _add_session_steps(steps, blocks, report)
     return add_tracing_steps(steps, report, blocks, partial(rescan_command, report))
 
 
-def _add_session_steps(steps: Sequence[Step], blocks: Sequence[Block]) -> list[Step]:
+def _add_session_steps(
+    steps: Sequence[Step], blocks: Sequence[Block], report: Report
+) -> list[Step]:
     """Add a session leak's steps. They come last, since it goes on until its lock is freed."""
-    added: dict[str, Step] = {}
+    own: list[Step] = []
     for block in _select([it for it in blocks if not it.finding.lock], Situation.SESSION_LEAK):
-        for step in [step for step in block.steps if step.command] or block.steps:
+        own += [step for step in block.steps if step.command] or block.steps
+    # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
+    # remain, and only a note reports them.
+    if may_be_leaked_sessions(report):
+        own += end_sessions(report) or [find_process(report)]
+    merged = list(steps)
+    for step in own:
+        if not any((it.command, it.text) == (step.command, step.text) for it in merged):
             # After a lock's steps, "Find the process" would mean the lock's holder.
-            label = "Trace the sessions" if step.purpose is Purpose.OTHER else step.label
-            added[step.command or step.text] = step._replace(label=label)
-    known = {step.command or step.text for step in steps}
-    return [*steps, *(step for content, step in added.items() if content not in known)]
+            label = "Trace the sessions" if step.label == FIND_PROCESS else step.label
+            merged.append(step._replace(label=label))
+    return merged
 
 
 def _shorten(steps: Sequence[Step]) -> list[Step]:

@@ -10,8 +10,8 @@ from __future__ import annotations
 import enum
 import math
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from itertools import dropwhile, groupby
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import dropwhile
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
@@ -20,10 +20,9 @@ from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.formatting import format_future_time
 from lockdoctor.core.locks.hand_made import has_leader_word
-from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.model.verdict import (
-    RESTART_COST,
+    END_LEAKED_SESSIONS,
     Confidence,
     VerdictKind,
     first_evidence,
@@ -68,6 +67,7 @@ MAX_OWN_STEPS = 6
 DEFAULT_WINDOW_S = 60
 
 INSPECT = "Inspect it"
+FIND_PROCESS = "Find the process"
 ASKS_EACH = "asks about each"
 ON_EACH_HOST = "as root, on each host"
 
@@ -103,8 +103,6 @@ class Step(NamedTuple):
     """A short remark on the command, without parentheses."""
     text: str = ""
     purpose: Purpose = Purpose.OTHER
-    is_choice: bool = False
-    """Whether the label is a heading, over one or more commands from which the user chooses."""
 
     @property
     def is_revoke(self) -> bool:
@@ -118,12 +116,6 @@ def finding_steps(finding: Finding, report: Report) -> list[Step]:
     if situation is Situation.SESSION_LEAK:
         steps[:0] = _list_session_steps(finding, report)
     return [step for step in steps if step and is_short(step)]
-
-
-def group_alternatives(steps: Iterable[Step]) -> list[list[Step]]:
-    """Group the choices under one heading. Any other step is a group of its own."""
-    runs = groupby(steps, key=lambda step: step.label if step.is_choice else object())
-    return [list(run) for _, run in runs]
 
 
 def line_steps(lines: Iterable[HolderLine]) -> list[Step]:
@@ -210,7 +202,7 @@ def find_code(build: Callable[[Flags], str], report: Report, where: str = "in it
 
 def find_process(report: Report) -> Step:
     """Suggest how to find the process that keeps keyless leases alive."""
-    label, user_flags = "Find the process", report.user_flags
+    label, user_flags = FIND_PROCESS, report.user_flags
     if privilege := find_missing_privilege(report):
         return _search_again(privilege, lambda flags: rescan_command(report, flags), report)
     if report.local_processes is not None:
@@ -224,11 +216,10 @@ def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
     """Return the steps that end a session leak, or else the search for its process."""
     # A dump or a capture names the process too, but `revoke` needs its PID.
     is_found = report.local_processes is not None and is_holder_known(finding, report)
-    steps = end_sessions(finding.verdict.leases, report)
-    return steps or ([] if is_found else [find_process(report)])
+    return end_sessions(report) or ([] if is_found else [find_process(report)])
 
 
-def end_sessions(leases: Collection[LeaseId], report: Report) -> list[Step]:
+def end_sessions(report: Report) -> list[Step]:
     """
     Return a `revoke` for each local process that keeps several keyless leases alive.
 
@@ -238,7 +229,7 @@ def end_sessions(leases: Collection[LeaseId], report: Report) -> list[Step]:
     user_flags, prefixes = report.user_flags.for_several_locks(), list_repeated_prefixes(report)
     note = "on the scanned host, as root" if user_flags.is_portable else "here, as root"
     steps = []
-    for pid in list_leaking_pids(report, leases)[:MAX_LISTED]:
+    for pid in list_leaking_pids(report)[:MAX_LISTED]:
         flags: Flags = {"--sessions": True, "--pid": pid}
         command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
         steps.append(Step("If they are not a pool", command, note, purpose=Purpose.REVOKE))
@@ -321,7 +312,8 @@ def release_session(first: Finding, report: Report, *, is_named: bool = False) -
 def _state_condition(subject: str, findings: Sequence[Finding], report: Report) -> str:
     """Return the label of a `revoke` for unproven holds. In a cycle, it asks leak or deadlock."""
     names = {finding.lock.lock.name for finding in findings if finding.lock}
-    is_in_cycle = any(map(names.intersection, report.session_waits.retry_cycles))
+    is_retried = any(map(names.intersection, report.session_waits.retry_cycles))
+    is_in_cycle = is_retried or any(finding.cycle for finding in findings)
     return f"If {subject} has leaked{' or is deadlocked' if is_in_cycle else ''}"
 
 
@@ -498,7 +490,7 @@ def _close_sessions(finding: Finding, report: Report) -> Step | None:
     """Say how to fix a session leak, unless --source already provides a Fix line."""
     if find_code_list(finding, report).fix:
         return None
-    text = f"close every session, then restart the process, {RESTART_COST}. Its leases expire."
+    text = f"close every session. {END_LEAKED_SESSIONS}"
     if finding.verdict.confidence is Confidence.POSSIBLE:
         text += " For a pool, raise pile_up at the top of lockdoctor.toml."
     return Step("Fix", text=text, purpose=Purpose.FIX)

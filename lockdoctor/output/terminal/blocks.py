@@ -25,7 +25,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import CODE, count_places, format_place
 from lockdoctor.output.messages.sessions import SessionRow
-from lockdoctor.output.messages.steps import Step, group_alternatives
+from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
 from lockdoctor.output.terminal.layout import NoWrapText
@@ -250,17 +250,12 @@ class StepList(Struct, frozen=True):
         if not self.steps:
             return
         yield Segment.line()
-        groups = group_alternatives(self.steps)
-        aligned = [group[0] for group in groups if not group[0].is_choice]
-        column = self._choose_column(aligned, options.max_width)
-        for group in groups:
-            step = group[0]
+        column = self._choose_column(self.steps, options.max_width)
+        for step in self.steps:
             label = f"{INDENT}{step.label}:"
             label_width = max(column, _measure_label(step))
             text_width = options.max_width - label_width
-            if step.is_choice:
-                yield from _render_stacked(group, console, options)
-            elif step.text:
+            if step.text:
                 paragraph = LabeledText(label.ljust(label_width), step.text)
                 # On a narrow terminal, give up the alignment to leave more room for the text.
                 if text_width < MIN_TEXT_WIDTH:
@@ -275,7 +270,7 @@ class StepList(Struct, frozen=True):
                 yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
                 yield Segment(f"{' ' * label_width}({step.note})\n")
             else:
-                yield from _render_stacked(group, console, options)
+                yield from _render_stacked(step, console, options)
 
 
 def _join_note(step: Step) -> str:
@@ -290,14 +285,11 @@ def _measure_label(step: Step) -> int:
     return cell_len(f"{INDENT}{step.label}:") + GUTTER
 
 
-def _render_stacked(
-    group: Sequence[Step], console: Console, options: ConsoleOptions
-) -> Iterator[Segment]:
-    """Render a label on its own line, and its commands indented under it."""
-    first = group[0]
-    label = f"{first.label} ({first.note}):" if first.note else f"{first.label}:"
+def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+    """Render a label on its own line, and its command indented under it."""
+    label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
     yield from LabeledText(INDENT, label).__rich_console__(console, options)
-    yield from (Segment(f"{INDENT * 2}{step.command}\n") for step in group)
+    yield Segment(f"{INDENT * 2}{step.command}\n")
 
 
 def unclassified_parts(

@@ -263,7 +263,7 @@ def a_deadlock(
         if is_shared:
             own = own.with_evidence(OtherKeys(1, (b"/services/web-1",)))
         names = dict.fromkeys(sorted((first, second)), b"/my-lock/")
-        cycle = CyclePart(locks=names, has_only_cycle_keys=not is_shared)
+        cycle = CyclePart(locks=names)
         return replace(a_lock_report(lock, deadlock, replace(own, has_blocked=True)), cycle=cycle)
 
     return a_report(

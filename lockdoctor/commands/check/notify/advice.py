@@ -134,8 +134,7 @@ def _keep_through_revokes(steps: Sequence[Step]) -> Sequence[Step]:
     """
     Return the steps up to the last revoke; none if there is no revoke.
 
-    A revoke is never offered without the steps before it, since the lock may be a healthy job. In a
-    cycle, it is never offered without the other write, since each is wrong for the other diagnosis.
+    A revoke is never offered without the steps before it, since the lock may be a healthy job.
     """
     return steps[: max((index + 1 for index, it in enumerate(steps) if it.is_revoke), default=0)]
 

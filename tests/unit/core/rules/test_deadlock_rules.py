@@ -271,31 +271,6 @@ def test_leaked_lock_is_critical_only_with_waiters() -> None:
     assert _lock(report, b"/l/b").verdict.severity is Severity.CRITICAL
 
 
-@pytest.mark.parametrize(
-    ("keys", "is_worker"),
-    [
-        ((b"/l/a/2", b"/l/b/2"), True),
-        ((b"/l/a/2", b"/l/b/2", b"/x"), False),
-        ((b"/l/a/2", b"/l/b/2", b"/l/b/data"), False),
-        (None, False),
-    ],
-    ids=["hold and wait", "registration", "data under the lock", "hidden"],
-)
-def test_session_may_be_ended_only_if_all_its_keys_are_in_the_cycle(keys, is_worker) -> None:
-    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached={2: keys})
-
-    assert _lock(report, b"/l/b").cycle.has_only_cycle_keys is is_worker
-
-
-def test_session_with_two_holds_in_the_cycle_may_not_be_ended() -> None:
-    attached = {1: (b"/l/a/1", b"/l/b/1", b"/l/c/1"), 2: (b"/l/a/2", b"/l/b/2", b"/l/c/2")}
-    queues = a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), a_queue(b"/l/c", 1, 2)
-
-    report = a_run(*queues, attached=attached)
-
-    assert [it.lock.name for it in report.all_locks if it.cycle.has_only_cycle_keys] == [b"/l/b"]
-
-
 def test_deadlock_is_found_across_prefixes() -> None:
     """The prefixes are read one after another, but every hold exists in both key reads."""
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/m/b", 2, 1), prefixes=(b"/l/", b"/m/"))

@@ -247,5 +247,5 @@ def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name
 
     steps = next_steps(replace(a_deadlock(is_shared=True), user_flags=flags))
 
-    (command,) = (step.command for step in steps if "revoke /my-lock/a " in step.command)
+    (command,) = (step.command for step in steps if "revoke /my-lock/a" in step.command)
     assert "--max-hold" not in command

@@ -49,8 +49,8 @@ def start_cycle(incident, *names, elects=False):
     return sessions
 
 
-def both_steps(*names):
-    return [f"lockdoctor revoke {it} --how {how}" for how in ("revoke", "release") for it in names]
+def steps_for(*names):
+    return [f"lockdoctor revoke {name}" for name in names]
 
 
 def mail_later(incident):
@@ -64,10 +64,10 @@ def test_leak_beside_a_job_gets_a_step_and_the_job_gets_a_time(incident, configu
 
     screen = incident.run("scan")
 
-    assert revoke_steps(screen) == [f"lockdoctor revoke {LEAK} --how release"]
+    assert revoke_steps(screen) == steps_for(LEAK)
     assert re.search(rf"Not proven over the limit \(max 1h30m[^:]*: {JOB}", unwrapped(screen))
     assert re.search(rf"Look again after [^/]*lockdoctor show {JOB}", unwrapped(screen))
-    assert "If it is a deadlock: restart one holder" in unwrapped(screen)
+    assert "After a deadlock: acquire locks in the same order" in unwrapped(screen)
 
 
 @pytest.mark.parametrize("lock", [JOB, LEAK])
@@ -77,7 +77,7 @@ def test_show_offers_only_its_own_lock(incident, configure, lock):
 
     steps = revoke_steps(incident.run(f"show {lock}"))
 
-    assert steps == ([f"lockdoctor revoke {LEAK} --how release"] if lock == LEAK else [])
+    assert steps == (steps_for(LEAK) if lock == LEAK else [])
 
 
 def test_lock_that_is_named_like_a_leader_gets_no_step(incident):
@@ -85,7 +85,7 @@ def test_lock_that_is_named_like_a_leader_gets_no_step(incident):
 
     screen = incident.run("scan /shop/")
 
-    assert revoke_steps(screen) == both_steps(LEAK)
+    assert revoke_steps(screen) == steps_for(LEAK)
     assert "Named like a leader: /shop/leader" in unwrapped(screen)
 
 
@@ -95,8 +95,8 @@ def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
     step, *_ = revoke_steps(incident.run("scan /shop/ --max-hold 90m"))
     prompt = unwrapped(incident.run(step, typed=""))
 
-    assert "not known to be over its limit of 1h30m" in prompt
-    assert "type the lock name to confirm" in prompt
+    assert "limit 1h30m" in prompt
+    assert "type leak or deadlock" in prompt
 
 
 def test_steps_list_the_locks_over_their_limit_first_and_stop_at_twelve(incident, configure):
@@ -107,7 +107,7 @@ def test_steps_list_the_locks_over_their_limit_first_and_stop_at_twelve(incident
     screen = incident.run("scan")
 
     offered = [step.split()[2] for step in revoke_steps(screen)]
-    assert offered == ["/shop/zone", *names[: MAX_ROWS - 1]] * 2
+    assert offered == ["/shop/zone", *names[: MAX_ROWS - 1]]
 
 
 @pytest.mark.parametrize("jobs", ["", '[[lock]]\npattern = "/shop/job/*"\nmax_hold = "90m"\n'])
@@ -121,7 +121,7 @@ def test_leak_that_joins_an_open_cycle_of_jobs_gets_its_own_mail(incident, confi
     mails = mail_later(incident) + mail_later(incident)
 
     assert re.search(f"{LEAK} (is )?blocking", mails)
-    assert f"revoke {LEAK} --how release" in mails
+    assert f"revoke {LEAK} " in mails
 
 
 @pytest.mark.parametrize("names", [(LEAK, OTHER_LEAK), ("/shop/cart/1", "/shop/cart/2")])
@@ -134,7 +134,7 @@ def test_mails_give_each_step_once_and_resolve_each_hold_once(incident, configur
         incident.cluster.revoke(session)
     resolved = "".join(mail_later(incident) for _ in range(4))
 
-    assert [step.split()[2] for step in revoke_steps(mail)] == sorted(names) * 2
+    assert [step.split()[2] for step in revoke_steps(mail)] == sorted(names)
     assert resolved.count("RESOLVED") <= len(names)
     assert not re.search(r"[34] findings", resolved)
     assert all(name in resolved for name in names)
@@ -164,7 +164,7 @@ def test_each_of_three_leaks_is_freed_by_its_step_but_the_third_not_by_a_script(
     incident.run(f"{steps[2]} --yes")
     assert incident.status == 1
     for name, step in zip(names, steps, strict=True):
-        incident.run(step, typed=name)
+        incident.run(step, typed="leak")
         assert f"{name}/{sessions[name]:x}" not in keys_of(incident)
 
     assert incident.cluster.lease_ids == set(sessions.values())
@@ -228,7 +228,7 @@ def test_deadlock_gets_its_steps_whatever_its_sessions_did_before(incident, is_c
 
     screen = incident.run("scan /shop/")
 
-    assert revoke_steps(screen) == both_steps(*sessions)
+    assert revoke_steps(screen) == steps_for(*sessions)
     assert "restart" not in screen
 
 
@@ -260,7 +260,7 @@ def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident):
     # Undo this before the incident ends, or it would restore the fake in place of the real method.
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(EtcdWriter, "revoke", note_keys)
-        incident.run(step, typed=OTHER_LEAK)
+        incident.run(step, typed="deadlock")
 
     assert set(left) == before
     assert incident.cluster.lease_ids == {sessions[LEAK]}
@@ -276,8 +276,8 @@ def test_young_cycle_leaves_the_write_to_the_prompt(incident, configure):
 
     assert f"{LEAK} is blocking" in young
     assert len(revoke_steps(young)) == 2
+    assert revoke_steps(confirmed) == revoke_steps(young)
     assert "--how" not in young
-    assert "--how revoke" in revoke_steps(confirmed)[0]
 
 
 def test_wait_in_a_cycle_counts_as_sharing_once_the_cycle_has_ended(incident):
@@ -305,7 +305,7 @@ def test_registration_that_may_not_be_read_hides_no_cycle_from_a_person(incident
     prompt = incident.run(f"revoke {LEAK} --how release --max-hold 30m", typed="")
     incident.run(f"revoke {LEAK} --how release --yes")
 
-    assert f"lockdoctor init {OTHER_LEAK}/ {LEAK}/ (asks" in unwrapped(shown)
+    assert re.search(f"lockdoctor init {OTHER_LEAK}/ {LEAK}/( +\\(|\\n)", shown)
     assert "If it is a deadlock, both jobs then run" in unwrapped(prompt)
     assert (incident.status, keys_of(incident)) == (1, before)
 
@@ -366,17 +366,19 @@ def test_later_mail_about_several_locks_of_a_cycle_gives_its_advice_once(inciden
     mail = mail_later(incident)
 
     assert f"{LEAK} is blocking" in mail
-    assert (len(revoke_steps(mail)), mail.count("If it is a deadlock")) == (4, 1)
+    assert (len(revoke_steps(mail)), mail.count("After a deadlock")) == (2, 1)
 
 
-@pytest.mark.parametrize("other_key", ["/services/web-1", "/shop/uncontended/%x"])
-def test_no_step_ends_a_session_that_has_a_key_outside_the_cycle(incident, other_key):
+@pytest.mark.parametrize("answer", ["leak", "deadlock"])
+def test_step_ends_a_registered_session_only_for_the_answer_deadlock(incident, answer):
     session = start_cycle(incident, OTHER_LEAK, LEAK)[LEAK]
-    incident.cluster.put(other_key.replace("%x", f"{session:x}").encode(), b"", session)
+    incident.cluster.put(b"/services/web-1", b"", session)
 
-    steps = [step for step in revoke_steps(incident.run("scan /shop/")) if "--how" in step]
+    _, step = revoke_steps(incident.run("scan /shop/"))
+    incident.run(step, typed=answer)
 
-    assert steps == [it for it in both_steps(OTHER_LEAK, LEAK) if it != both_steps(LEAK)[0]]
+    assert f"{LEAK}/{session:x}" not in keys_of(incident)
+    assert ("/services/web-1" in keys_of(incident)) is (answer == "leak")
 
 
 def test_self_deadlock_gets_the_step_that_ends_its_session(incident):

@@ -185,20 +185,7 @@ def test_each_lock_of_two_deadlocks_is_offered():
 
     commands = offered(*first.lock_groups[:2], *second.lock_groups[:2])
 
-    names = ["/l/x", "/l/y", "/my-lock/a", "/my-lock/b"]
-    assert [(line.split()[0], line.split()[-1]) for line in commands] == [
-        (name, how) for how in ("revoke", "release") for name in names
-    ]
-
-
-def test_cycle_without_a_session_to_end_gets_a_restart_beside_the_other_cycles_commands():
-    private, shared = a_deadlock(), a_deadlock(b"/l/x", b"/l/y", is_shared=True)
-
-    steps = next_steps(a_report(*private.lock_groups[:2], *shared.lock_groups[:2]))
-
-    ended = [step.command.split()[2] for step in steps if "--how revoke" in step.command]
-    assert ended == ["/my-lock/a", "/my-lock/b"]
-    assert [step.label for step in steps if "restart" in step.text] == ["For a deadlock of /l/x"]
+    assert commands == ["/l/x", "/l/y", "/my-lock/a", "/my-lock/b"]
 
 
 def test_no_offer_is_cut_from_a_long_list_of_steps():

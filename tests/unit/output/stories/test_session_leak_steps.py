@@ -7,6 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.output.messages.holder import holder_lines
 from lockdoctor.output.messages.next_steps import next_steps
 from tests.golden.approved import incidents
 from tests.golden.approved.incidents import sampled, take
@@ -34,7 +36,8 @@ def searched(report, **lease_counts):
         LocalProcess(pid=pid, program=name, user="app", leases=frozenset(islice(leases, kept)))
         for pid, (name, kept) in enumerate(lease_counts.items(), 1)
     )
-    report = replace(report, session_verdicts=(replace(leak, leases=keyless),))
+    # A finding that is only possible lists just the newest leases.
+    report = replace(report, session_verdicts=(replace(leak, leases=keyless[:1]),))
     return replace(report, local_processes=tuple(processes))
 
 
@@ -57,6 +60,20 @@ def test_each_process_with_three_sessions_has_a_step_and_one_with_two_has_none()
         "lockdoctor revoke --prefix /my-lock/ --sessions --pid 3",
         "lockdoctor revoke --prefix /my-lock/ --sessions --pid 2",
     ]
+    named = holder_lines(Finding(report.session_verdicts[0], None), report)
+    assert [line.text.split()[0] for line in named][:2] == ["billing", "orders"]
+
+
+@pytest.mark.parametrize(("session_count", "has_step"), [(9, False), (10, True)])
+def test_note_on_keyless_leases_has_a_step_beside_other_findings(incident, session_count, has_step):
+    incident.lock("/jobs/orders")
+    for _ in range(session_count):
+        incident.cluster.session(15)
+
+    screen = unwrapped(incident.run("scan /jobs/"))
+
+    assert ("keyless leases" in screen) is has_step
+    assert ("lockdoctor scan /jobs/ --local" in screen) is has_step
 
 
 @pytest.mark.parametrize(("session_count", "has_step"), [(9, False), (10, True)])

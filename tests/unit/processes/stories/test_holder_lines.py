@@ -286,11 +286,12 @@ def test_hostile_names_are_escaped_and_never_become_a_command():
     assert all(text.isprintable() for _, text in lines(report) + lines(named))
 
 
-def test_process_with_other_keyless_leases_is_not_the_holder_of_a_session_leak():
+def test_process_with_few_other_keyless_leases_is_not_the_holder_of_a_session_leak():
     leak = replace(
         LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=tuple(KEYLESS[:2])
     )
     report = a_report(sessions=REPORT.sessions, session_verdicts=(leak,))
 
-    assert not is_known(with_local(process(3, *KEYLESS[2:]), report=report))
-    assert is_known(with_local(process(3, *KEYLESS[1:]), report=report))
+    assert not is_known(with_local(process(3, *KEYLESS[2:4]), report=report))
+    assert is_known(with_local(process(3, *KEYLESS[2:5]), report=report))
+    assert is_known(with_local(process(3, *KEYLESS[:2]), report=report))

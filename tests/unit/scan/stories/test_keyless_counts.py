@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.output.messages.keyless_leases import (
-    are_keyless_leases_growing,
     summarize_keyless_leases,
 )
 from tests.support.commands.incident import unwrapped
@@ -158,7 +157,6 @@ def test_note_on_many_keyless_leases_has_their_growth_since_the_last_run(scenari
     assert report.findings == ()
     assert growth in summarize_keyless_leases(report)
     assert report.previous_keyless_count == (pytest.approx(first.ended_at, abs=3), 35)
-    assert are_keyless_leases_growing(report) is bool(added)
 
 
 def test_few_keyless_leases_get_no_note_however_they_grew(scenario):
@@ -166,7 +164,7 @@ def test_few_keyless_leases_get_no_note_however_they_grew(scenario):
     open_sessions(scenario, 9)
     report = scenario.run(after_s=60.0)
 
-    assert (summarize_keyless_leases(report), are_keyless_leases_growing(report)) == ("", False)
+    assert summarize_keyless_leases(report) == ""
 
 
 def test_check_lists_a_lock_that_it_could_not_classify_but_no_keyless_lease(scenario):

@@ -310,7 +310,7 @@ def test_brief_entries_show_the_wait_beside_each_step(incident, configure):
     assert mail.count(f"queued for {JOB}") == len(names)
 
 
-def test_brief_entry_of_a_lock_in_a_cycle_offers_both_writes(incident, configure):
+def test_brief_entry_of_a_lock_in_a_cycle_has_its_step(incident, configure):
     configure(f'{SCOPE}max_hold = "7m"\n[[lock]]\nname = "{JOB}"\nmax_hold = "90m"\n')
     start_cycle(incident, JOB, "/shop/1")
     hold(incident, "/shop/2")
@@ -319,10 +319,8 @@ def test_brief_entry_of_a_lock_in_a_cycle_offers_both_writes(incident, configure
     mail = run_cron(incident)
 
     assert mail.splitlines()[0].endswith("/shop/2 is leaked (another lock)")
-    assert [step.split()[2:5] for step in revoke_steps(mail)[1:]] == [
-        ["/shop/1", "--how", "revoke"],
-        ["/shop/1", "--how", "release"],
-    ]
+    assert list_offered(mail) == ["/shop/2", "/shop/1"]
+    assert "If /shop/1 has leaked or is deadlocked" in mail
 
 
 @pytest.mark.parametrize("count", [2, 6])
@@ -335,7 +333,7 @@ def test_second_cycle_in_a_mail_has_its_steps_unless_it_is_large(incident, confi
 
     mail = run_cron(incident, runs=2)
 
-    assert list_offered(mail).count("/shop/3") == (2 if count == 2 else 0)
+    assert list_offered(mail).count("/shop/3") == (1 if count == 2 else 0)
     assert ("Get a step for each lock" in mail) is (count == 6)
 
 

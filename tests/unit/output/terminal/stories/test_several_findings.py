@@ -189,10 +189,7 @@ def test_deadlock_keeps_its_step_beside_a_worse_leak():
 
     revokes = [step.command.split(maxsplit=2)[2] for step in next_steps(report) if step.is_revoke]
 
-    assert revokes == [
-        "/mix/billing",
-        *(f"/mix/acct-{name} --how {how}" for how in ("revoke", "release") for name in "ab"),
-    ]
+    assert revokes == ["/mix/billing", "/mix/acct-a", "/mix/acct-b"]
 
 
 def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
