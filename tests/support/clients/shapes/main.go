@@ -31,7 +31,7 @@ var (
 	locks      = choice("locks", "how many locks there are", "several", "one", "entity")
 	nested     = flag.Bool("nested", false, "acquire the ledger while holding another lock")
 	call       = choice("call", "how a lock is acquired", "lock", "timeout", "try", "rw")
-	beside     = choice("beside", "what else a session is for", "nothing", "registration", "election")
+	beside     = choice("beside", "what else a session is for", "nothing", "registration", "election", "both")
 	hold       = flag.Duration("hold", 500*time.Millisecond, "the average length of a job")
 	rest       = flag.Duration("rest", 50*time.Millisecond, "the average pause between two jobs")
 	ttl        = flag.Int("ttl", 60, "the sessions' TTL in seconds")
@@ -66,6 +66,7 @@ func main() {
 }
 
 // waitInCircle has each replica acquire one of the locks, and then wait for the next one's.
+// A job that gets both releases them, without checking that it still holds the first.
 func waitInCircle(all []*replica, names []string) {
 	if len(all) < len(names) {
 		log.Fatal("-cross needs a replica for each lock")
@@ -77,10 +78,15 @@ func waitInCircle(all []*replica, names []string) {
 	for number := range names {
 		go func() {
 			next := names[(number+1)%len(names)]
-			for all[number].acquire(held[number], next) == nil {
+			release := all[number].acquire(held[number], next)
+			for ; release == nil; release = all[number].acquire(held[number], next) {
+				fmt.Println("gave up on", next)
 				sleepAbout(*rest)
 			}
 			fmt.Println("acquired", next)
+			release()
+			must(held[number].Client().Delete(ctx, held[number].key(*prefix+names[number])))
+			fmt.Println("released", names[number])
 		}()
 	}
 }

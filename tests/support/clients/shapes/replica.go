@@ -56,6 +56,10 @@ func newReplica(number int) *replica {
 		manager := must(endpoints.NewManager(r.client, *prefix+"api"))
 		key, lease := *prefix+"api/"+address, clientv3.WithLease(r.first.Lease())
 		check(manager.AddEndpoint(ctx, key, endpoints.Endpoint{Addr: address}, lease))
+	case "both":
+		// A plain key, because lockdoctor refuses to delete a known product's, such as gRPC's above.
+		must(r.client.Put(ctx, *prefix+"services/"+address, address, clientv3.WithLease(r.first.Lease())))
+		fallthrough
 	case "election":
 		candidate := concurrency.NewElection(r.first.Session, *prefix+"primary")
 		go func() { check(candidate.Campaign(ctx, address)) }()
@@ -164,6 +168,9 @@ func (s *session) turn(name string) *sync.Mutex {
 	return turn.(*sync.Mutex)
 }
 
+// key returns the key with which this session holds or waits for a mutex.
+func (s *session) key(name string) string { return fmt.Sprintf("%s/%x", name, s.Lease()) }
+
 func (s *session) lock(name string) (unlock func() error) {
 	mutex := concurrency.NewMutex(s.Session, name)
 	switch *call {
@@ -187,7 +194,7 @@ func (s *session) lock(name string) (unlock func() error) {
 		defer cancel()
 		if mutex.Lock(attempt) != nil {
 			// The timeout can strike after etcd has written the key and before the client knows.
-			must(s.Client().Delete(ctx, fmt.Sprintf("%s/%x", name, s.Lease())))
+			must(s.Client().Delete(ctx, s.key(name)))
 			return nil
 		}
 	default:
