@@ -80,8 +80,8 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
                 assert (wait["waits_for"], wait["is_holder"]) == (name, True)
 
             chosen = rings[parties][0].decode()
-            (step,) = (line for line in list_commands(screen) if f"{chosen} --how revoke" in line)
-            user.paste(step, lambda _, chosen=chosen: chosen)
+            (step,) = (line for line in list_commands(screen) if f"revoke {chosen} " in line)
+            user.paste(step, lambda _: "deadlock")
             loser, *_, winner = lockers
             assert len(winner.wait_for("locked", 2)) == 2
             # Its wait ends once the lock that it waited for is free.
@@ -134,7 +134,8 @@ def test_retries_and_polls_are_no_deadlock_and_a_prefix_frees_neither(
         revoked = operator.revoke("--prefix", prefix, *limits, "--yes", "--how=release")
 
     assert result.findings == ["leaked-lock"] * 2
-    assert (revoked.planned, revoked.refused) == ([], ["holder-is-stuck"] * 2)
+    # Each lock is refused because its session has queued, and because it is in a cycle.
+    assert (revoked.planned, revoked.refused) == ([], ["holder-is-stuck", "not-judged"] * 2)
 
 
 def waiters(etcd: EtcdServer, prefix: bytes) -> int:

@@ -45,8 +45,8 @@ def read_holders(etcdctl: Path, endpoint: str, names: list[str]) -> dict[str, tu
 
 
 def confirm_leak(lock: str, screen: str) -> str:
-    """Answer a prompt, which asks for the diagnosis if the current keys happen to form a cycle."""
-    return "leak" if "leak or deadlock" in " ".join(screen.split()) else lock
+    """Answer a prompt, which asks for the diagnosis if the lock is in a cycle."""
+    return "leak" if "or type leak" in " ".join(screen.split()) else lock
 
 
 @pytest.mark.usefixtures("lockclient")
@@ -85,8 +85,7 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
         steps = [step for step in list_commands(scan) if step.startswith("lockdoctor revoke")]
         for step in steps:
             lock = step.split()[2]
-            is_right = lock in leaks and "--how revoke" not in step  # it is no deadlock
-            user.paste(step, partial(confirm_leak, lock) if is_right else lambda _: "")
+            user.paste(step, partial(confirm_leak, lock) if lock in leaks else lambda _: "")
         after = read_holders(etcdctl, etcd.endpoint, list(before))
         leases = subprocess.check_output([etcdctl, f"--endpoints={etcd.endpoint}", "lease", "list"])
 

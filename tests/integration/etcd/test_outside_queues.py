@@ -43,8 +43,8 @@ def test_plan_names_the_lock_that_a_holder_waits_for(
     screen = " ".join(plan.stdout.split())
     awaited = f"{prefix.decode()}stock"
     assert "(lease" in screen
-    assert (f"may only be stuck behind {awaited}" in screen) == is_waiting
-    assert ("has queued for that lock, and would go on without this lock." in screen) == is_waiting
+    assert (f"Its session also queues for {awaited}" in screen) == is_waiting
+    assert ("so the holder may only be waiting." in screen) == is_waiting
 
 
 def test_listing_of_a_queue_returns_the_oldest_names_without_values(etcd, prefix):
