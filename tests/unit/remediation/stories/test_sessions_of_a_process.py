@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.revoke import runner
 from lockdoctor.core.evidence.process_data import LocalProcess
 from tests.support.commands.incident import unwrapped
+from tests.support.fakes.key_writer import FakeKeyWriter
 
 PID = 409
 COMMAND = f"revoke --sessions -p /l/ --pid {PID}"
@@ -90,6 +91,21 @@ def test_script_with_a_pid_deletes_no_more_than_without(incident, keeps_alive, f
     incident.run(f"{COMMAND} {flags}")
 
     assert incident.cluster.lease_ids == others | (set() if "--force" in flags else keeps_alive)
+
+
+def test_session_that_gets_a_key_while_others_are_revoked_is_spared(
+    incident, keeps_alive, monkeypatch
+):
+    keeps_alive |= open_sessions(incident, 5)
+    last, act = max(keeps_alive), FakeKeyWriter._act
+    monkeypatch.setattr(
+        FakeKeyWriter, "_act", lambda *args: (incident.lock("/l/job", last), act(*args))[1]
+    )
+
+    screen = unwrapped(incident.run(COMMAND, "5\n"))
+
+    assert (incident.status, incident.cluster.lease_ids) == (1, {last})
+    assert ("Revoked 4 leases" in screen, "4 done, 1 refused" in screen) == (True, True)
 
 
 def test_question_without_a_pid_says_that_another_service_may_lose_its_session(incident):
