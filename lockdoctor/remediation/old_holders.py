@@ -145,6 +145,8 @@ def _describe_work(
     if unread := name_locks(work.unread for work in works):
         clauses.append(f"still holds or waits for {unread}")
     text = f", which {', and '.join(clauses)}" if clauses else ""
-    if not is_urgent and any(target.verdict in DEADLOCK_VERDICTS for target in targets):
+    # Once its session has ended, most clients fail their pending Lock by themselves.
+    kept = (target for target in targets if target.action is not Action.REVOKE)
+    if not is_urgent and any(target.verdict in DEADLOCK_VERDICTS for target in kept):
         text += " (needs the restart if it was deadlocked)"
     return text

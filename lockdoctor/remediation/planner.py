@@ -182,23 +182,24 @@ class _Planner:
         return cycle
 
     async def _find_other_victim(self, target: Target) -> bytes | None:
-        """Return another lock of a target's cycle whose question would offer to end its session."""
-        spared = {
-            report.lock.name
-            for report in self._report.lock_groups
-            if report.lock.name in target.cycle and not report.has_finding
-        }
-        for name, key in sorted(target.cycle.items()):
-            if key.lease_id == target.lease_id or name in spared or has_leader_word(name):
-                continue
-            attached = list_attached_keys(await read_lease(self._context.cluster, key.lease_id))
-            if key.key in attached and len(attached) <= self._selection.max_keys:
-                with contextlib.suppress(AccessDeniedError):
-                    roles = (await self._read_others(attached, [key.key]))[1]
-                    others = tuple(OtherKey(other, False, role) for other, role in roles.items())
-                    lease = LeaseFacts(key_count=len(attached), other_keys=others)
-                    if find_obstacle(lease, self._selection) is None:
-                        return name
+        """Return the cycle's other lock, if its question would offer to end its session."""
+        others = [(name, key) for name, key in target.cycle.items() if key not in target.holds]
+        # Replicas that all serve requests for each other's locks form one large cycle. To name one
+        # of its locks would be a guess, and that may be a healthy job's.
+        if len(others) != 1:
+            return None
+        ((name, key),) = others
+        scanned = (report for report in self._report.lock_groups if report.lock.name == name)
+        if has_leader_word(name) or not all(report.has_finding for report in scanned):
+            return None
+        attached = list_attached_keys(await read_lease(self._context.cluster, key.lease_id))
+        if key.key not in attached or len(attached) > self._selection.max_keys:
+            return None
+        with contextlib.suppress(AccessDeniedError):
+            roles = (await self._read_others(attached, [key.key]))[1]
+            keys = tuple(OtherKey(other, False, role) for other, role in roles.items())
+            lease = LeaseFacts(key_count=len(attached), other_keys=keys)
+            return None if find_obstacle(lease, self._selection) else name
         return None
 
     async def _read_others(

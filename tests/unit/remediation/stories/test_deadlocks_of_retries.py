@@ -101,6 +101,18 @@ def test_no_session_is_offered_if_one_leads_and_the_other_runs_a_long_job(incide
     assert "type leak to delete only its key" in screen
 
 
+def test_no_session_is_named_among_replicas_that_all_queue_for_each_others_locks(incident):
+    sessions = deadlock_replicas(incident, leader=0)
+    third = incident.lock("/shop/job")
+    for session in sessions:
+        keep_retrying(incident, "/shop/job", session)
+    keep_retrying(incident, A, third)
+
+    screen = incident.run(f"revoke {A}", "\n")
+
+    assert ("type leak to delete only its key" in screen, revoke_steps(screen)) == (True, [])
+
+
 def test_short_job_on_the_session_does_not_withhold_the_answer(incident, monkeypatch):
     _, session = deadlock_replicas(incident)
     plan = runner.plan_revocation
