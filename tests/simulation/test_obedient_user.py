@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation.obedient import deadlock_story
+from tests.simulation.obedient import deadlock_story, host_story
 from tests.simulation.obedient.cycle_story import VARIANTS, CycleStory
 from tests.simulation.obedient.properties import Violation
 from tests.simulation.obedient.session_story import SessionStory
@@ -103,8 +103,28 @@ def test_printed_steps_end_a_real_deadlock_and_let_only_one_job_run(seed: int) -
 
     assert story.shift.violations == [], REPLAY.format("deadlock", seed)
     assert story.shift.exercised["alarms for a deadlock"] == (jobs != "retrying")
-    # Only where a session has another key, or its keys keep changing, no command can end it.
-    assert story.shift.exercised["restarts"] == (jobs in {"registered", "retrying"})
+
+
+@pytest.mark.parametrize(
+    "seed", range(len(host_story.VARIANTS)), ids=lambda it: repr(host_story.VARIANTS[it])[7:]
+)
+def test_printed_steps_end_retries_and_leaked_sessions_but_no_healthy_session(seed: int) -> None:
+    story = host_story.HostStory(seed)
+
+    story.play()
+
+    assert story.shift.violations == [], REPLAY.format("host", seed)
+    assert story.shift.exercised["leaked sessions ended"] > 20
+
+
+def test_user_who_takes_a_pool_for_a_leak_ends_healthy_sessions() -> None:
+    """Otherwise the story would pass whichever sessions a step ends."""
+    story = host_story.HostStory(1)
+    story.shift.sites[0].cluster.pools.clear()
+
+    story.play()
+
+    assert Violation.SESSION_ENDED in {violation for violation, _ in story.shift.violations}
 
 
 def test_user_who_takes_a_deadlock_for_a_leak_lets_a_job_run_unlocked(monkeypatch) -> None:

@@ -9,6 +9,7 @@ from itertools import product
 
 from tests.simulation.obedient.cycle_story import CycleStory
 from tests.simulation.obedient.deadlock_story import DeadlockStory
+from tests.simulation.obedient.host_story import HostStory
 from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
@@ -19,6 +20,7 @@ STORIES = {
     "session": SessionStory,
     "cycle": CycleStory,
     "deadlock": DeadlockStory,
+    "host": HostStory,
 }
 
 

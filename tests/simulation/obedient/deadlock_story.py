@@ -49,6 +49,8 @@ class Job(Service):
     second: str = ""
     session: LeaseLife | None = None
     keys: list[KeyLife] = field(default_factory=list)
+    expendable: list[KeyLife] = field(default_factory=list)
+    """The session's other keys that the user may give up to end the deadlock."""
     has_worked: bool = False
     had_both_locks: bool = False
 
@@ -56,6 +58,12 @@ class Job(Service):
     def is_deadlocked(self) -> bool:
         """Return whether the lock is stuck. These jobs never leak."""
         return self.is_stuck
+
+    def register(self, number: int) -> None:
+        """Register the job's process on its session."""
+        key = b"/services/roster/%d" % number
+        life = self.truth.put(key, b"192.0.2.1:80", self.session, Purpose.REGISTRATION)
+        self.expendable.append(life)
 
     def lock_first(self) -> None:
         """Acquire the first lock, and pause so that the other job gets its own."""
@@ -65,7 +73,7 @@ class Job(Service):
     def _lock_second(self) -> None:
         if self.session.end:
             return
-        truth, retry = self.truth, partial(self.truth.after, 0.01, self._lock_second)
+        truth, retry = self.truth, partial(self.truth.after, self.rest_s, self._lock_second)
         name, patience_s = self.second.encode(), self.patience_s
         acquire(
             truth,
@@ -77,15 +85,17 @@ class Job(Service):
             on_give_up=retry,
         )
         if not self.has_worked:  # until someone steps in, the job will release neither key
-            for key in self.session.keys:
-                if truth.keys[key].queue:
-                    truth.keys[key].forgotten_at = truth.now
+            own = (truth.keys[key] for key in self.session.keys)
+            for life in own:
+                if life.queue in {self.lock.encode(), name} or life in self.expendable:
+                    life.forgotten_at = truth.now
 
     def _work(self, life: KeyLife) -> None:
         self.keys.append(life)
         self.has_worked, self.had_both_locks = True, all(key.end is None for key in self.keys)
-        for key in self.keys:
+        for key in (*self.keys, *self.expendable):
             key.forgotten_at = math.inf
+        for key in self.keys:
             self.truth.after(WORK_S, partial(release, self.truth, key))
 
 
@@ -98,11 +108,11 @@ class DeadlockStory:
         self._truth = truth = Truth(START)
         patience_s = 5.0 if variant.jobs == "retrying" else None
         self._jobs = [
-            Job(
-                truth, own, WORK_S, patience_s=patience_s, second=other, session=open_session(truth)
-            )
+            Job(truth, own, WORK_S, rest_s=0.01, patience_s=patience_s, second=other)
             for own, other in itertools.permutations((CREW, VESSEL))
         ]
+        for job in self._jobs:
+            job.session = open_session(truth)
         cluster = LiveCluster(self.shift.clock, truth, self._jobs)
         self._site = Site(cluster, (ADDRESS,), Referee(cluster, self.shift.exercised))
         self._site.crontab.append(CronLine(["check", PREFIX, "--changes"]))
@@ -128,8 +138,7 @@ class DeadlockStory:
             if self._variant.jobs == "reused session":
                 acquire(truth, Layout.GO, job.lock.encode(), job.session, partial(release, truth))
             elif self._variant.jobs == "registered":
-                key = b"/services/roster/%d" % number
-                truth.put(key, b"192.0.2.1:80", job.session, Purpose.REGISTRATION)
+                job.register(number)
             truth.after(DEADLOCK_AT_S, job.lock_first)
 
     def _wait_for_mail(self) -> Output:
@@ -143,13 +152,9 @@ class DeadlockStory:
         return mail
 
     def _follow_steps(self, output: Output) -> None:
-        """Paste each `revoke`. Restart a job only if that has not helped, and some text says to."""
-        texts = [output.text]
-        texts += (self.shift.enter(self._site, it).text for it in output.steps if it[0] == "revoke")
-        is_advised = "restart one" in " ".join(word for text in texts for word in text.split())
-        if is_advised and any(job.is_deadlocked for job in self._jobs):
-            self._jobs[0].stop_holder(is_graceful=True)
-            self.shift.exercised["restarts"] += 1
+        for step in output.steps:
+            if step[0] == "revoke":
+                self.shift.enter(self._site, step)
 
     def _judge_outcome(self) -> None:
         working = [job for job in self._jobs if job.has_worked]

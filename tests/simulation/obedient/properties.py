@@ -46,6 +46,7 @@ class Violation(enum.Enum):
     FALSE_DEADLOCK = "requests that time out were reported as a deadlock"
     REPEATED_STEP = "a step is printed twice"
     SESSION_ENDED = "a shared session was ended"
+    SESSION_LEFT = "the printed steps do not end a leaked session"
     FAILURE = "a command crashed, or was refused as bad usage"
 
 

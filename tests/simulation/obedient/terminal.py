@@ -37,10 +37,14 @@ class Output(NamedTuple):
     status: int
 
     @property
+    def commands(self) -> list[list[str]]:
+        """Return the printed commands."""
+        return list(map(shlex.split, _STEP.findall(self.text.replace("\\\n", ""))))
+
+    @property
     def steps(self) -> list[list[str]]:
         """Return the printed commands, less --local, which would read this host's processes."""
-        commands = map(shlex.split, _STEP.findall(self.text.replace("\\\n", "")))
-        return [[word for word in words if word != "--local"] for words in commands]
+        return [[word for word in words if word != "--local"] for words in self.commands]
 
     @property
     def cron_line(self) -> list[str]:

@@ -25,7 +25,7 @@ class RevokeAnswers:
         self._diagnoses = {it.lock: "deadlock" if it.is_deadlocked else "leak" for it in stuck}
         # A deadlock needs a session to end. A leak may end one only if nothing else needs it.
         if ("--how", "revoke") in pairwise(words):
-            self._stuck = {service.lock for service in stuck if not service.shares_session}
+            self._stuck = {it.lock for it in stuck if it.is_deadlocked or not it.shares_session}
         else:
             self._stuck = {service.lock for service in stuck if not service.is_deadlocked}
         self._question = ""
@@ -45,6 +45,11 @@ class RevokeAnswers:
         assert expected, f"The prompt does not say what to type:\n{question}{screen}"
         if expected[0] == UNRECOGNIZED:
             return UNRECOGNIZED
+        if "keyless lease" in (asked := question.rpartition("\n\n")[2]):
+            # A lease's ID means nothing to the user, who declines only for a pool's process.
+            return (
+                "" if any(f"(pid {pid})" in asked for pid in self._cluster.pools) else expected[0]
+            )
         if "/" in expected[0]:
             locks = find_named(expected[0], self._cluster.services)
         else:  # the number of targets, which a plan lists first, or the lease ID of one
