@@ -61,7 +61,9 @@ def _candidate_commands(
                 _suggest_show_leases(leases, user_flags),
                 _suggest_release(finding, user_flags, notes),
             )
-        case VerdictKind.DEADLOCK | VerdictKind.SELF_DEADLOCK:
+        case VerdictKind.DEADLOCK:  # each of its locks gets its own `revoke`
+            yield _suggest_show_leases(leases, user_flags)
+        case VerdictKind.SELF_DEADLOCK:
             yield from (
                 _suggest_show_leases(leases, user_flags),
                 _suggest_break_deadlock(finding, user_flags),
@@ -151,16 +153,13 @@ def _suggest_release(
 
 
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
-    """Suggest revoking the session that waits behind its own key. A cycle's locks get their own."""
-    verdict, label = finding.verdict, "Break the deadlock (asks first)"
-    if verdict.kind is not VerdictKind.SELF_DEADLOCK:
-        return SuggestedCommand(label, (), is_revoke=True)
+    """Suggest revoking the session that waits behind its own key."""
     # If only the held key were deleted, the pending Lock call would succeed, and the client would
     # continue as if it held both locks.
-    lease, flags = verdict.leases[0], {"--how": Action.REVOKE.value}
+    lease, flags = finding.verdict.leases[0], {"--how": Action.REVOKE.value}
     prefixes = _prefix_if_keys_are_hidden(finding.lock, lease)
     line = revoke_command(user_flags.for_several_locks(), [lease], flags, prefixes=prefixes)
-    return SuggestedCommand(label, (line,), is_revoke=True)
+    return SuggestedCommand("Break the deadlock (asks first)", (line,), is_revoke=True)
 
 
 def _prefix_if_keys_are_hidden(report: LockReport | None, lease: LeaseId) -> list[bytes]:

@@ -274,8 +274,10 @@ def keepalive_process_lines(
     Args:
         is_leak: Whether the leases are a finding. If so, a process is named even for fewer leases.
     """
-    keyless = _widen_to_keyless(report, leases)
-    counted, noun = (keyless, "keyless lease") if keyless else (set(leases), "lease")
+    # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
+    # so that the number agrees with the rest of the report.
+    keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
+    counted, noun = (keyless, "keyless lease") if keyless & {*leases} else ({*leases}, "lease")
     lines = []
     for client in sorted(merge_clients(report), key=lambda client: -len(counted & client.leases)):
         kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
@@ -300,14 +302,6 @@ def keepalive_process_lines(
     if more := len(lines[MAX_LISTED:]):
         lines[MAX_LISTED:] = [HolderLine(HOLDER, count(more, "more process", "more processes"))]
     return lines
-
-
-def _widen_to_keyless(report: Report, leases: Collection[LeaseId]) -> set[LeaseId]:
-    """Return all keyless leases if processes were searched and one of `leases` is among them."""
-    # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
-    # so that the number agrees with the rest of the report.
-    keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
-    return set() if keyless.isdisjoint(leases) else keyless
 
 
 def list_leaking_pids(report: Report) -> list[int]:

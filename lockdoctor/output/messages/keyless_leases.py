@@ -29,7 +29,7 @@ _STATES = {
 def summarize_keyless_leases(report: Report) -> str:
     """Describe the number, TTL and growth of keyless leases; "" if few or already a finding."""
     may_be_sessions = may_be_leaked_sessions(report)
-    if not (may_be_sessions or has_many_keyless_leases(report)):
+    if not (may_be_sessions or _has_many_keyless_leases(report)):
         return ""
     kinds = Counter(session.verdict.kind for session in report.sessions)
     parts = [f"{kinds[kind]:,} {state}" for kind, state in _STATES.items() if kinds[kind]]
@@ -39,7 +39,7 @@ def summarize_keyless_leases(report: Report) -> str:
     if not may_be_sessions:
         return f"{text}{_describe_ttl(report)}."
     text += f" ({', '.join(parts)})"
-    if has_many_keyless_leases(report):
+    if _has_many_keyless_leases(report):
         text += _describe_ttl(report)
     if before := report.previous_keyless_count:
         span, added = duration(report.ended_at - before.at), kinds.total() - before.leases
@@ -58,7 +58,7 @@ def _describe_ttl(report: Report) -> str:
     return ""
 
 
-def has_many_keyless_leases(report: Report) -> bool:
+def _has_many_keyless_leases(report: Report) -> bool:
     """Return whether the keyless leases outside any finding are numerous enough for a note."""
     if not _has_session_finding(report):
         return len(report.sessions) >= MANY_KEYLESS

@@ -300,8 +300,8 @@ def release_session(first: Finding, report: Report, *, is_named: bool = False) -
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
     if _may_be_healthy(first):
-        lock = first.lock if is_named else None
-        label = _state_condition(brief_title(lock), [first], report) if lock else "If it has leaked"
+        subject = brief_title(first.lock) if is_named and first.lock else "it"
+        label = _state_condition(subject, [first], report)
     elif release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
     else:

@@ -39,6 +39,16 @@ def test_cycle_names_only_the_locks_that_it_waits_for_and_stays_blocking(inciden
     assert "CRITICAL" not in screen
 
 
+@pytest.mark.parametrize(("lock", "is_in_cycle"), [("/l/a", True), ("/l/job", False)])
+def test_step_for_one_lock_admits_a_deadlock_only_in_a_cycle(incident, replicas, lock, is_in_cycle):
+    retry(incident, "/l/a", replicas[1])
+
+    screen = incident.run(f"show {lock}")
+
+    assert "If it has leaked" in screen
+    assert ("If it has leaked or is deadlocked" in screen) is is_in_cycle
+
+
 @pytest.mark.usefixtures("replicas")
 def test_wait_in_one_direction_is_no_cycle_and_a_plain_holder_has_no_row(incident):
     screen = incident.run("scan /l/")

@@ -241,7 +241,7 @@ def test_steps_do_not_depend_on_the_lock_name(names):
     for step in next_steps(report):
         assert step.is_revoke == step.command.startswith("lockdoctor revoke ")
     # Each lock of the cycle has two commands, and the lock behind them has one.
-    assert sum(step.is_revoke for step in next_steps(report)) == 2 * len(names) + 1
+    assert sum(step.is_revoke for step in next_steps(report)) == len(names) + 1
 
 
 def test_find_the_holder_is_omitted_when_the_holder_is_known():

@@ -250,6 +250,17 @@ def test_fix_beside_other_locks_is_a_condition_unless_a_stack_confirms_it(creato
     assert fix.text.startswith(start)
 
 
+@pytest.mark.parametrize(("kept", "needs_restart"), [(2, True), (3, False)])
+def test_fix_for_a_session_leak_asks_for_a_restart_only_if_no_step_ends_it(kept, needs_restart):
+    leak = replace(LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=(*KEYLESS[:2],))
+    (code,) = with_code_lists(with_evidence(leaking_code())).lock_code.values()
+    report = a_report(sessions=REPORT.sessions, session_verdicts=(leak,))
+    report = replace(with_local(process(3, *KEYLESS[:kept]), report=report), session_code=code)
+
+    assert ("restart" in dict(lines(report))["Fix"]) is needs_restart
+    assert any("--sessions" in step.command for step in next_steps(report)) is not needs_restart
+
+
 def test_an_address_is_never_the_program_to_restart():
     dump = a_process(name="127.0.0.1:6060", counts=goroutine_counts(argument_values={HELD}))
 
