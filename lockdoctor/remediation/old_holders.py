@@ -16,7 +16,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, VerdictKind
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import Client, HolderLine, log_lines, merge_clients
 from lockdoctor.output.messages.holder import name_seen_holder
@@ -145,8 +145,6 @@ def _describe_work(
     if unread := name_locks(work.unread for work in works):
         clauses.append(f"still holds or waits for {unread}")
     text = f", which {', and '.join(clauses)}" if clauses else ""
-    # Once its session has ended, most clients fail their pending Lock by themselves.
-    kept = (target for target in targets if target.action is not Action.REVOKE)
-    if not is_urgent and any(target.verdict in DEADLOCK_VERDICTS for target in kept):
+    if not is_urgent and any(target.verdict is VerdictKind.SELF_DEADLOCK for target in targets):
         text += " (needs the restart if it was deadlocked)"
     return text
