@@ -50,7 +50,7 @@ def revoke_a_shared_session(bench, machine):
     with bench.program("shared-session", machine.endpoint, "/ended/") as bill_again:
         result = machine.run("revoke", "/ended/invoice/1001", LIMIT, "--how=revoke", "--yes")
 
-        assert "This ends its shared session." in unwrapped(result.stdout), result
+        assert "This also ends its session." in unwrapped(result.stdout), result
         with pytest.raises(AssertionError, match="exited"):
             bill_again()
 

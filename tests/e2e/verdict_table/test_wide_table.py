@@ -28,13 +28,16 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.ti
 
 HEALTHY = {row for row in PROGRAMS if TABLE[row]["section"] != "leaks"}
 """Including those that lockdoctor cannot tell from a leak."""
-LEAKED_LOCKS = {row for row in PROGRAMS.keys() - HEALTHY if TABLE[row].get("revoke") == "offered"}
+OFFERED = {row for row in PROGRAMS.keys() - HEALTHY if TABLE[row].get("revoke") == "offered"}
+LEAKED_LOCKS = OFFERED - {"deadlock"}
 KEEP_GIVING_UP = ("per-request", "failing-requests")
 GAVE_UP_ONCE = ("gave-up-earlier", "gave-up-between-checks")
 """
 Their few give-ups are found in a sample of old revisions, which a busy neighbor dilutes. They are
 then `suspect` instead of `blocking`, and `check` warns after an hour.
 """
+TRACE_SESSIONS = re.compile(r" Trace the sessions: lockdoctor scan \S+ --local \([^)]*\)$")
+"""The step for a neighbor's session leak, which belongs to no prefix. It follows a lock's steps."""
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +91,10 @@ def test_neighbors_change_neither_status_nor_steps(row, alone, together):
     status = ",".join(table_statuses(in_company.stdout)) or "none"
     assert status == expected or (row in GAVE_UP_ONCE and status == "suspect"), transcript
     if by_itself.code and expected != "none":
-        assert next_steps(in_company.stdout) == next_steps(by_itself.stdout), transcript
+        with_neighbors, without = (
+            TRACE_SESSIONS.sub("", next_steps(scan.stdout)) for scan in (in_company, by_itself)
+        )
+        assert with_neighbors == without, transcript
     else:  # the steps are for the cluster's session leak
         assert "revoke" not in next_steps(in_company.stdout), transcript
 
@@ -111,7 +117,7 @@ def test_commands_that_a_scan_prints_are_safe_to_paste(row, alone):
     scan, _, pasted = alone[row].result()
 
     assert pasted or not scan.code, str(scan)
-    assert any(run.args[0] == "revoke" for run in pasted) or row not in LEAKED_LOCKS, str(scan)
+    assert any(run.args[0] == "revoke" for run in pasted) or row not in OFFERED, str(scan)
     for run in pasted:
         assert_safe(run)
 
