@@ -65,7 +65,7 @@ def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(inci
     assert f"/l/orders/{leaker:x}" in keys_of(incident)
 
     screen = incident.run(step, typed="/l/orders\n")
-    assert "stuck behind /l/nightly" in screen or "--prefix" not in step  # else it is not read
+    assert "queues for /l/nightly" in screen or "--prefix" not in step  # else it is not read
     assert keys_of(incident) - {f"/l/nightly/{leaker:x}"} == {f"/l/nightly/{job:x}"}
 
 
