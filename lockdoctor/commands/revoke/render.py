@@ -524,7 +524,9 @@ def _list_keyless_lease_steps(
 ) -> Iterator[Step]:
     """Yield a step for each lease that was left keyless. No later scan links it to its lock."""
     left = (result.target for result in report.results if result.leaves_keyless_lease)
-    for target in islice((target for target in left if not target.has_exited), MAX_NAMED_KEYS):
+    # A session that has queued for another lock is in use, although it has no key right now.
+    idle = (it for it in left if not (it.has_exited or it.cycle or it.approved_holds[0].queued_for))
+    for target in islice(idle, MAX_NAMED_KEYS):
         noun = name_session([target])
         which = (
             f"the {noun} of {format_target_name(target)}" if report.results[1:] else f"that {noun}"

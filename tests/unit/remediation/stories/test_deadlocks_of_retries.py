@@ -152,6 +152,17 @@ def test_other_locks_of_a_session_in_a_cycle_get_their_ordinary_question(inciden
     assert f"/shop/leak/{session:x}" not in keys_of(incident)
 
 
+@pytest.mark.parametrize("delay_s", [0, 3, 6])
+def test_session_that_retries_is_not_suggested_for_revoking_once_it_is_keyless(incident, delay_s):
+    deadlock_replicas(incident, is_registered=False)
+    incident.run("scan /shop/")
+    incident.cluster.clock.advance(delay_s)
+
+    screen = incident.run(f"revoke {A}", "leak\n")
+
+    assert (incident.status, revoke_steps(screen)) == (0, [])
+
+
 def test_session_that_only_waits_for_the_same_lock_forms_no_cycle(incident):
     """Both queue for a third session's lock, where the first waiter is not a holder."""
     leak, other = incident.lock(A), incident.cluster.session(15)
