@@ -66,11 +66,12 @@ def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
     drop_in = unit("lockdoctor-check.service.d/textfile.conf")["Service"]
     directory = drop_in["ReadWritePaths"].removeprefix("-")
     systemd = drop_in["ExecStart"].replace(directory, str(machine.directory))
+    assert machine.run(f"{PROGRAM} list").returncode == 0  # step 3 of the guide's install
     client = LockClient(etcd.address)
     try:
         Mutex(client.open_session(TTL_S), prefix + b"orders").enqueue()
         Mutex(client.open_session(TTL_S), prefix + b"orders").enqueue()
-        assert machine.run(f"{PROGRAM} list").returncode == 0  # step 3 of the guide's install
+        # This is the first run to see the hold, so it cannot be known to be over its limit.
         baseline = machine.run(cron_command())
         assert (baseline.returncode, baseline.stdout, baseline.stderr) == (0, "", "")
 
