@@ -140,6 +140,7 @@ class _Planner:
         self._context = context
         self._report = report
         self._selection = selection
+        self._policy = policy
         self._holders = HolderIndex(report, context.recipes)
         self._history = HoldHistory(context.cluster)
         self._cycles = CycleFinder(context, report, selection)
@@ -190,7 +191,12 @@ class _Planner:
             return None
         ((name, key),) = others
         scanned = (report for report in self._report.lock_groups if report.lock.name == name)
-        if has_leader_word(name) or not all(report.has_finding for report in scanned):
+        is_declared = self._policy.settings_for(name).declaring_tables
+        if (
+            is_declared
+            or has_leader_word(name)
+            or not all(report.has_finding for report in scanned)
+        ):
             return None
         attached = list_attached_keys(await read_lease(self._context.cluster, key.lease_id))
         if key.key not in attached or len(attached) > self._selection.max_keys:

@@ -62,9 +62,11 @@ def confirm_plan(
     for index, group in enumerate(groups, start=1):
         number = f"[{index}/{len(groups)}] " if groups[1:] else ""
         # Freeing one lock ends a deadlock, and its other holders then do their work.
-        if freed := next((it for it in confirmed if it.shares_cycle(group[0])), None):
-            name, other = format_target_name(group[0]), format_target_name(freed)
-            prompts.write(f"\n{number}Skipping {name}: freeing {other} ends its cycle.\n")
+        if any(target.shares_cycle(group[0]) for target in confirmed):
+            name = format_target_name(group[0])
+            prompts.write(
+                f"\n{number}Skipping {name}: a run frees one lock of a cycle. Scan again.\n"
+            )
             continue
         answer = ask(build_question(group, plan, end_session, number), answers, prompts)
         if answer is Answer.SKIP_REST:

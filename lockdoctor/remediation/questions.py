@@ -173,7 +173,7 @@ def _describe_choices(target: Target, question: NeedsHow, end_session: EndSessio
         yield _wrap(f"{text} Only if both logs show these jobs {stuck}:")
         yield f"  {command}"
     else:
-        yield _wrap(text)
+        yield _wrap(f"{text} Try the cycle's other locks, or restart a holder and lose its work.")
 
 
 def _list_other_keys(target: Target, indent: str = "") -> Iterator[str]:

@@ -104,8 +104,10 @@ def find_session_changes(target: Target, current: CurrentState) -> Iterator[Drif
             yield WaitGranted(key.key)
         elif not (target.follows_waits and key.key in current.waits):
             yield from find_key_changes(key, now)
-    # A session that is between two attempts has no wait that could be granted.
-    for name, key in target.cycle.items() if target.action is Action.REVOKE else ():
+    # A session that is between two attempts has no wait that could be granted. And a person who
+    # chose to delete only the key did so for a holder that was stuck, which may now be working.
+    needs_cycle = target.action is Action.REVOKE or target.needs_answer
+    for name, key in target.cycle.items() if needs_cycle else ():
         now = current.keys.get(key.key)
         if key.lease_id != target.lease_id and not (now and now.hold == key.hold):
             yield CycleEnded(name)

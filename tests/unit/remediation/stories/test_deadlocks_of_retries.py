@@ -99,6 +99,16 @@ def test_no_session_is_offered_if_one_leads_and_the_other_runs_a_long_job(incide
 
     assert (len(incident.cluster.lease_ids), revoke_steps(screen)) == (2, [])
     assert "type leak to delete only its key" in screen
+    assert "or restart a holder" in unwrapped(screen)
+
+
+def test_no_command_ends_the_session_of_a_declared_job(incident):
+    Path("lockdoctor.toml").write_text(f'[[lock]]\nname = "{B}"\nmax_hold = "1d"\n')
+    deadlock_replicas(incident, leader=0)
+
+    screen = incident.run("revoke -p /shop/", "\n")
+
+    assert ("also leads" in unwrapped(screen), revoke_steps(screen)) == (True, [])
 
 
 def test_no_session_is_named_among_replicas_that_all_queue_for_each_others_locks(incident):
@@ -184,7 +194,7 @@ def test_confirming_one_lock_of_a_cycle_skips_the_other(incident, flags, typed, 
     screen = incident.run(f"revoke -p /shop/ {flags} {limit}", typed)
 
     assert len({f"{A}/{first:x}", f"{B}/{second:x}"} & keys_of(incident)) == 1
-    assert "ends its cycle" in unwrapped(screen)
+    assert "one lock of a cycle. Scan again." in unwrapped(screen)
 
 
 def test_leaks_whose_cycle_only_the_planner_finds_get_a_question_each(incident):
@@ -203,7 +213,10 @@ def test_leaks_whose_cycle_only_the_planner_finds_get_a_question_each(incident):
 
 
 @pytest.mark.parametrize("answer_s", [1, 3, 5, 7])
-def test_winner_is_spared_if_the_deadlock_ends_before_the_write(incident, monkeypatch, answer_s):
+@pytest.mark.parametrize("answer", ["deadlock", "leak"])
+def test_winner_is_spared_if_the_deadlock_ends_before_the_write(
+    incident, monkeypatch, answer, answer_s
+):
     winner, loser = deadlock_replicas(incident)
 
     def end_deadlock():
@@ -211,10 +224,10 @@ def test_winner_is_spared_if_the_deadlock_ends_before_the_write(incident, monkey
         incident.cluster.revoke(loser)
 
     while_answering(monkeypatch, end_deadlock)
-    screen = incident.run(f"revoke {A}", "deadlock\n")
+    screen = incident.run(f"revoke {A}", f"{answer}\n")
 
-    assert (incident.status, incident.cluster.lease_ids) == (1, {winner})
-    assert "the deadlock may be over" in unwrapped(screen)
+    assert (incident.status, f"{A}/{winner:x}" in keys_of(incident)) == (1, True)
+    assert "this holder may be working" in unwrapped(screen)
 
 
 @pytest.mark.parametrize(("flags", "typed"), [("", "2\n"), ("--yes", None)])
