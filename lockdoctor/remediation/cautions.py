@@ -161,7 +161,9 @@ def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
     if any(target.approved_holds and not target.frees_lock for target in targets):
         yield "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
     if keyless := [target for target in targets if not target.approved_holds]:
-        yield _describe_keyless(keyless)
+        # The selected ones gave up on a lock and stayed open, or are over max_idle_session.
+        may_be_pool = keyless[1:] and all(target.needs_answer for target in keyless)
+        yield ("They may be a pool. " if may_be_pool else "") + _describe_keyless(keyless)
 
 
 def _describe_write(holders: Sequence[Target], plan: RevokePlan) -> str:

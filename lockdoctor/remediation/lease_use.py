@@ -78,7 +78,8 @@ class RoleReader:
             return Role.WAIT
         # The scan knows more: some kinds follow from the keys beside this one, or from its history.
         lock = report.lock if report else found
-        if lock.has_fixed_kind:
+        # Not gRPC's or go-zero's registration: that is how an ordinary replica registers.
+        if lock.has_fixed_kind and self._context.recipes.by_name(lock.layout).is_product:
             return Role.PRODUCT
         kind = self._policy.kind_of(lock.name) or lock.kind
         if kind is not Kind.LOCK:

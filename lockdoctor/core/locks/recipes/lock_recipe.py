@@ -67,6 +67,8 @@ class LockRecipe:
     """Where the layout is defined, usually in the client's source code."""
     product_info: ProductInfo | None = None
     """The keys' role in their product. None for a library that many programs use."""
+    is_product: bool = False
+    """Whether only one product writes these keys, and not any program that uses a framework."""
 
     @cached_property
     def _name_ends_at_lease(self) -> bool:

@@ -249,7 +249,10 @@ def load_built_in_recipes() -> RecipeRegistry:
     from importlib import resources  # noqa: PLC0415  # deferred to keep --help fast
 
     directory = resources.files(__package__)
-    texts = (directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES)
-    tables = (table for text in texts for table in toml.decode(text)["recipe"])
-    recipes = map(parse_built_in_recipe, add_unleased_variants(tables))
+    texts = [directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES]
+    recipes = (
+        replace(parse_built_in_recipe(table), is_product=text is texts[0])
+        for text in texts
+        for table in add_unleased_variants(toml.decode(text)["recipe"])
+    )
     return RecipeRegistry(user_defined=(), built_in=tuple(recipes))

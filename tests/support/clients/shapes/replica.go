@@ -51,16 +51,12 @@ func newReplica(number int) *replica {
 		}
 	}
 	address := fmt.Sprintf("192.0.2.%d:3031", number+1)
-	switch *beside {
-	case "registration":
+	if *beside == "registration" || *beside == "both" {
 		manager := must(endpoints.NewManager(r.client, *prefix+"api"))
 		key, lease := *prefix+"api/"+address, clientv3.WithLease(r.first.Lease())
 		check(manager.AddEndpoint(ctx, key, endpoints.Endpoint{Addr: address}, lease))
-	case "both":
-		// A plain key, because lockdoctor refuses to delete a known product's, such as gRPC's above.
-		must(r.client.Put(ctx, *prefix+"services/"+address, address, clientv3.WithLease(r.first.Lease())))
-		fallthrough
-	case "election":
+	}
+	if *beside == "election" || *beside == "both" {
 		candidate := concurrency.NewElection(r.first.Session, *prefix+"primary")
 		go func() { check(candidate.Campaign(ctx, address)) }()
 	}

@@ -368,14 +368,24 @@ def test_command_that_a_refused_revoke_prints_ends_the_session(incident):
     assert incident.cluster.lease_ids == {winner}
 
 
-def test_prompt_refuses_to_end_a_session_that_has_a_products_key(incident):
-    session = incident.lock(A)
-    value = b'{"ServiceName": "a", "Host": "h", "Port": 1, "Healthy": true}'
-    incident.cluster.put(b"/services/a/h:1", value, session)
+@pytest.mark.parametrize(
+    ("key", "value", "is_product"),
+    [
+        (b"/services/api/10.0.0.7:80", b'{"Op": 0, "Addr": "10.0.0.7:80"}', False),
+        (b"/registry/masterleases/10.0.0.7", b"k8s\0", True),
+    ],
+    ids=["gRPC's registration", "Kubernetes' own key"],
+)
+@pytest.mark.parametrize(("flags", "typed"), [("", "deadlock\n\n"), ("--how revoke", f"{A}\n")])
+def test_prompt_ends_a_session_unless_it_has_a_products_key(
+    incident, key, value, is_product, flags, typed
+):
+    session, _ = deadlock_replicas(incident, is_registered=False)
+    incident.cluster.put(key, value, session)
 
-    incident.run(f"revoke {A} --how revoke", f"{A}\n")
+    incident.run(f"revoke {A} {flags}", typed)
 
-    assert (incident.status, incident.cluster.lease_ids) == (1, {session})
+    assert (session in incident.cluster.lease_ids) is is_product
 
 
 @pytest.mark.parametrize("waits_elsewhere", [False, True])
