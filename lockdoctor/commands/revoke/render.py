@@ -194,7 +194,8 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
     if commands.flags.from_plan is not None:
         return "Nothing to revoke: the plan is empty."
     if commands.flags.sessions:
-        return "Nothing to revoke: no keyless lease is known to be leaked."
+        whose = " of that process" if commands.flags.pid else ""
+        return f"Nothing to revoke: no keyless lease{whose} is known to be leaked."
     if plan.prefixes and plan.empty_prefixes == plan.prefixes:
         return f"Nothing to revoke: {empty_prefix_text(plan.prefixes[0])}."
     if commands.flags.verdict:
@@ -405,7 +406,7 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         leases = count(plan.idle_sessions, "keyless lease")
         # Without --pid, no command is suggested: each may be another service's idle session.
         if commands.flags.pid:
-            yield Text(f"Left alone: {leases} of other processes, or that may be in use.")
+            yield Text(f"Left alone: {leases} of other processes, or that had a key just now.")
         else:
             yield Text(f"Left alone: {leases} that may belong to a session pool.")
             yield Text("To be asked about one process's leases, add --pid on a terminal.")

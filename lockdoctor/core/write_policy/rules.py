@@ -451,7 +451,7 @@ def session_of_another_process(facts: Facts, request: Request) -> Risk:
 
 
 def session_in_use(facts: Facts, request: Request) -> Risk:
-    """`--pid` is given, and the lease is older than the scan and had a key during it."""
+    """`--pid` is given, and the lease is older than the scan, which saw a key on it."""
     return reasons.NotFlagged(facts.verdict) if request.pids and facts.was_in_use else None
 
 

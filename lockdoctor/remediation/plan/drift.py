@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.grouping import queue_of
-from lockdoctor.core.locks.leases import FailedSample, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Lock, LockKey
 from lockdoctor.core.write_policy.reasons import Drift, HolderChanged, KeysUnseen
 from lockdoctor.remediation.plan.model import ApprovedHold, RevokePlan, Target
@@ -41,6 +41,8 @@ class CurrentState(Struct, frozen=True, kw_only=True):
     """The locks that are currently in the target's queues. An empty queue has no entry."""
     waits: Mapping[bytes, LockKey | None] = {}
     """The lease's keys that wait in a queue; None for one that left while it was being read."""
+    ended_sessions: Collection[LeaseId] = ()
+    """The sessions in the target's cycle whose leases are gone."""
 
     def is_gone(self, target: Target) -> bool:
         """Return whether the target's keys are gone, along with any lease to revoke."""
@@ -104,12 +106,21 @@ def find_session_changes(target: Target, current: CurrentState) -> Iterator[Drif
             yield WaitGranted(key.key)
         elif not (target.follows_waits and key.key in current.waits):
             yield from find_key_changes(key, now)
-    # A session that is between two attempts has no wait that could be granted. And a person who
-    # chose to delete only the key did so for a holder that was stuck, which may now be working.
-    needs_cycle = target.action is Action.REVOKE or target.needs_answer
-    for name, key in target.cycle.items() if needs_cycle else ():
-        now = current.keys.get(key.key)
-        if key.lease_id != target.lease_id and not (now and now.hold == key.hold):
+    yield from _find_cycle_end(target, current)
+
+
+def _find_cycle_end(target: Target, current: CurrentState) -> Iterator[Drift]:
+    """
+    Yield the holds whose end may have let a deadlocked target go on with its work.
+
+    A session that is between two attempts has no wait that could be granted. But not every hold
+    that ends counts: on busy replicas, a cycle can also pass through a short, healthy job.
+    """
+    others = {name: key for name, key in target.cycle.items() if key.lease_id != target.lease_id}
+    held = {key.hold for key in current.keys.values()}
+    is_over = target.action is Action.REVOKE and held.isdisjoint(it.hold for it in others.values())
+    for name, key in others.items():
+        if is_over or key.lease_id in current.ended_sessions:
             yield CycleEnded(name)
 
 

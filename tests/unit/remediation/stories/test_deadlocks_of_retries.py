@@ -230,6 +230,42 @@ def test_winner_is_spared_if_the_deadlock_ends_before_the_write(
     assert "this holder may be working" in unwrapped(screen)
 
 
+@pytest.mark.parametrize(("answer", "is_deadlock"), [("leak", False), ("deadlock", True)])
+def test_short_job_that_ends_in_the_cycle_refuses_no_answer(
+    incident, monkeypatch, answer, is_deadlock
+):
+    if is_deadlock:
+        session, other = deadlock_replicas(incident)
+    else:
+        session, other = incident.lock(A), incident.cluster.session(15)
+        incident.lock(A, other)
+    incident.lock("/shop/stock", other), incident.lock("/shop/stock", session)
+
+    def finish_job():
+        incident.unlock("/shop/stock", other), incident.unlock("/shop/stock", session)
+
+    while_answering(monkeypatch, finish_job)
+    screen = unwrapped(incident.run(f"revoke {A}", f"{answer}\n"))
+
+    assert "/shop/stock" in screen.partition("in a cycle of waits with")[2].partition("leak")[0]
+    assert (incident.status, f"{A}/{session:x}" in keys_of(incident)) == (0, False)
+
+
+def test_session_is_spared_if_the_only_other_hold_of_its_cycle_is_released(incident, monkeypatch):
+    session, other = deadlock_replicas(incident)
+    incident.run("scan /shop/")
+
+    def release_between_attempts():
+        while f"{B}/{session:x}" in keys_of(incident):
+            incident.cluster.clock.advance(1)
+        incident.unlock(B, other)
+
+    while_answering(monkeypatch, release_between_attempts)
+    screen = unwrapped(incident.run(f"revoke {A}", "deadlock\n"))
+
+    assert (session in incident.cluster.lease_ids, f"{B} has ended" in screen) == (True, True)
+
+
 @pytest.mark.parametrize(("flags", "typed"), [("", "2\n"), ("--yes", None)])
 def test_revoking_both_locks_of_a_deadlock_ends_only_one_session(incident, flags, typed):
     first, second = incident.lock(A), incident.lock(B)

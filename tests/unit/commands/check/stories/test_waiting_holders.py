@@ -259,7 +259,7 @@ def test_one_mail_has_a_step_and_the_wait_of_a_leak_on_each_replica(
 
     assert sorted(list_offered(mail)) == sorted(names)
     assert mail.count("Its session has also queued for") == len(names)
-    assert "deadlock" not in mail
+    assert "deadlock" not in mail.replace("If it has leaked or is deadlocked", "")
 
 
 def test_leak_whose_replica_asks_for_a_jobs_lock_has_its_step_in_every_mail(incident, configure):
