@@ -131,5 +131,5 @@ def _describe_ended(findings: Sequence[ResolvedFinding]) -> Iterator[str]:
 
 def _describe_ended_group(finding: ResolvedFinding) -> str:
     if finding.kind in SESSION_LEAKS:
-        return "The leaked sessions are no longer kept alive."
+        return "The reported sessions are no longer kept alive."
     return f"The {_name_finding(finding)} has ended."

@@ -279,7 +279,9 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
         lines = [f"It had been failing since {since}: {as_sentence(notification.text)}"]
         return Paragraph("RESOLVED", "the check works again", lines)
     if notification.subject == SESSIONS_SUBJECT:
-        return Paragraph("RESOLVED", "the leaked sessions are no longer kept alive", [last_report])
+        return Paragraph(
+            "RESOLVED", "the reported sessions are no longer kept alive", [last_report]
+        )
     if notification.lock_name is None:
         return Paragraph("RESOLVED", notification.text.rstrip("."), [f"First reported at {since}."])
     name, incident = brief_name(notification.lock_name), alert.incident
