@@ -155,7 +155,9 @@ class CycleStory:
             self.shift.wait(CRON_S)
             mails += filter(None, [self._site.mail])
         text = "".join(mail.text for mail in mails)
-        if REQUESTS[self._variant.requests].patience_s and "deadlock" in text:
+        # A step's condition claims nothing: only a person can tell these leaks from a deadlock.
+        claims = re.sub(r"If \S+ has leaked or is deadlocked", "", text)
+        if REQUESTS[self._variant.requests].patience_s and "deadlock" in claims:
             self.shift.report([(Violation.FALSE_DEADLOCK, PREFIX)])
         for leak in self._leaks:
             if not re.search(rf"{leak.lock} (is )?(likely )?(blocking|leaked|suspect)", text):
