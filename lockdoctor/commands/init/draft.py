@@ -80,9 +80,12 @@ class Draft(Struct):
             usual = compile_name_pattern(build_warning_pattern(_find_name(answer, by_name)))
             within = [offer for offer in allowed if usual.fullmatch(offer.subject)]
             return next((o for o in reversed(within) if not is_shared_by_cluster(o.subject)), None)
-        if answer not in allowed or ("max_hold_s" in answer.table and self._may_hide_leak(answer)):
+        # `scan` still warns of a blocking job that is within the limit of a pattern.
+        leak = answer.suspect.leak if answer.suspect else None
+        is_blocking = leak is not None and leak.has_blocked
+        if "max_hold_s" in answer.table and (is_blocking or self._may_hide_leak(answer)):
             return None
-        return answer
+        return answer if answer in allowed else None
 
     def _may_hide_leak(self, job: Family) -> bool:
         """Return whether a job's pattern matches a lock that may have leaked, or has a warning."""

@@ -274,7 +274,7 @@ def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_j
     leak_beside_jobs(incident, ["/g/t-2"])
     keys = keys_of(incident)
 
-    screen = incident.run("init /g/", f"j\n20s\n1\n{about_job}y\n")
+    screen = incident.run("init /g/", f"j\n20s\nn\n1\n{about_job}y\n")
     incident.run("revoke --prefix /g/ --yes")
 
     assert re.findall(r"(\S+)\sis\sheld\snow", screen) == ["/g/t-1", "/g/t-2"]
@@ -285,7 +285,7 @@ def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_j
 def test_pattern_lists_every_held_sibling_that_is_over_the_limit(incident):
     leak_beside_jobs(incident, jobs := [f"/g/t-{number}" for number in range(20, 32)])
 
-    screen = incident.run("init /g/", "j\n20s\n\n\n")
+    screen = incident.run("init /g/", "j\n20s\nn\n2\n\n")
 
     assert sorted(re.findall(r"(\S+), held now.*over this limit", screen)) == jobs
 

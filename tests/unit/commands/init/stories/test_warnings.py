@@ -171,6 +171,21 @@ def test_enter_gives_a_job_no_pattern_that_would_hide_a_leak(incident, neighbor,
     assert [name for name, limits in tables().items() if limits == JOB] == [subject]
 
 
+@pytest.mark.parametrize(("has_waiter", "subject"), [(False, "/bins/t-*"), (True, "/bins/t-1")])
+def test_enter_declares_a_job_so_that_the_next_scan_is_clean(incident, has_waiter, subject):
+    incident.lock("/bins/t-1")
+    lease = incident.lock("/bins/t-2")
+    incident.run("check /bins/")
+    incident.unlock("/bins/t-2", lease)
+    if has_waiter:
+        incident.lock("/bins/t-1")
+
+    incident.run("init /bins/ --write", "j\n10h\n" + "\n" * 5)
+    incident.run("scan /bins/")
+
+    assert (tables(), incident.status) == ({subject: JOB}, 0)
+
+
 def test_later_leak_takes_back_the_pattern_of_a_job(incident):
     incident.lock("/bins/a")
     incident.lock("/bins/b")
