@@ -131,6 +131,8 @@ class Stage(enum.Enum):
     READ_KEYS_AGAIN = "reading the keys again"
     READ_OLD_REVISIONS = "reading old revisions"
     """Reading old revisions for previous holders and waiters."""
+    STORE_RUN = "storing the run"
+    """The report is complete. Only the history and the closing of connections remain."""
 
 
 NO_SAMPLE_TEXTS = {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 
 import pytest
@@ -104,6 +105,21 @@ def test_run_that_was_on_course_but_hangs_is_canceled_with_the_timeout_as_its_re
     reason = asyncio.run(run_with_timeout(report_when_canceled(), stop, 0.05))
 
     assert reason.startswith("stopped by `--timeout 0.05s` while sampling the leases, with 8 of 9")
+
+
+def test_report_is_returned_if_storing_it_outlasts_the_timeout():
+    stop = StopRequest()
+
+    async def store_slowly() -> str:
+        await stop.wait_requested()
+        await asyncio.sleep(0)
+        stop.stage = Stage.STORE_RUN
+        time.sleep(1.1)  # noqa: ASYNC251  # as the history does
+        for _ in range(100):  # closing the connection
+            await asyncio.sleep(0)
+        return "report"
+
+    assert asyncio.run(run_with_timeout(store_slowly(), stop, 10.0, spent_s=8.0)) == "report"
 
 
 def test_sampler_extrapolates_from_the_leases_that_it_has_sampled():
