@@ -43,7 +43,7 @@ def open_sessions(incident, count):
     return {incident.cluster.session(15) for _ in range(count)}
 
 
-@pytest.mark.parametrize("count", [3, 55])
+@pytest.mark.parametrize("count", [2, 3, 55])
 def test_one_answer_ends_sessions_that_have_stopped_leaking(incident, keeps_alive, count):
     keeps_alive |= open_sessions(incident, count)
     others = open_sessions(incident, 2)
