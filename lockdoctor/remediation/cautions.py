@@ -14,7 +14,7 @@ from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.formatting import brief_name, count, display_name, duration, safe
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.write_policy.reasons import NotOverLimit
-from lockdoctor.output.messages.findings import HOW_TO_TELL, join_names
+from lockdoctor.output.messages.findings import HOW_TO_TELL, RECENTLY_WAITED, join_names
 from lockdoctor.output.status import LEAKED
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import ApprovedHold, Doubt, RevokePlan, Target
@@ -39,7 +39,7 @@ _KIND_DOUBTS = {
 
 _USE_DOUBTS = {
     Doubt.MAY_HAVE_WAITED: "It may be a key in a queue, so its age may include waiting.",
-    Doubt.JUST_UNBLOCKED: "Its session recently waited for another lock.",
+    Doubt.JUST_UNBLOCKED: RECENTLY_WAITED,
     Doubt.STILL_WORKING: (
         "It may still be in use: its client may be paused, cut off, or one that never renews."
     ),

@@ -24,9 +24,7 @@ from lockdoctor.output.messages.code_lines import find_code_answer
 from lockdoctor.output.messages.cycle_steps import list_cycle_steps
 from lockdoctor.output.messages.findings import brief_title, underlying_leak
 from lockdoctor.output.messages.holder import has_searched, is_holder_known
-from lockdoctor.output.messages.keyless_leases import (
-    may_be_leaked_sessions,
-)
+from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_waited
 from lockdoctor.output.messages.stack_steps import add_stack_steps

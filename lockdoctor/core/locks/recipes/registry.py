@@ -18,7 +18,8 @@ from lockdoctor.core.locks.recipes.declaration import add_unleased_variants, par
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.product import ProductKey
 
-BUILT_IN_FILES = ("products.toml", "clients.toml")
+_PRODUCTS_FILE = "products.toml"
+BUILT_IN_FILES = (_PRODUCTS_FILE, "clients.toml")
 """The files of built-in recipes, in the order in which they are tried."""
 
 _OTHER_BYTE = b"?"
@@ -249,10 +250,10 @@ def load_built_in_recipes() -> RecipeRegistry:
     from importlib import resources  # noqa: PLC0415  # deferred to keep --help fast
 
     directory = resources.files(__package__)
-    texts = [directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES]
+    texts = {name: directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES}
     recipes = (
-        replace(parse_built_in_recipe(table), is_product=text is texts[0])
-        for text in texts
+        replace(parse_built_in_recipe(table), is_product=name == _PRODUCTS_FILE)
+        for name, text in texts.items()
         for table in add_unleased_variants(toml.decode(text)["recipe"])
     )
     return RecipeRegistry(user_defined=(), built_in=tuple(recipes))
