@@ -22,7 +22,7 @@ from lockdoctor.commands.revoke.json_output import (
     write_remediation,
     write_undo_result,
 )
-from lockdoctor.commands.revoke.next_commands import RevokeSuggestions, parse_lock_keys
+from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
 from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.commands.revoke.render import (
     is_summed_up,
@@ -33,28 +33,28 @@ from lockdoctor.commands.revoke.render import (
     render_undo_result,
     render_verification,
 )
+from lockdoctor.commands.revoke.selection import (
+    build_revoke_scan_request,
+    build_selection,
+    is_interactive,
+    validate_flags,
+)
 from lockdoctor.config.user_flags import build_user_flags, format_limit_flags
 from lockdoctor.core.formatting import display_name, duration
 from lockdoctor.core.interfaces import StopRequest
-from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.actions import Result
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
-from lockdoctor.core.locks.leases import try_parse_lease_id
 from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller
 from lockdoctor.errors import ClusterError, ConfigError, NotFoundError, OutputError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import PLAN as PLAN_FILE
 from lockdoctor.files.inputs import read_text
 from lockdoctor.files.safe_writes import PLAN, check_output_path, write_file
-from lockdoctor.options.cluster import list_configured_prefixes, select_prefixes
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.output.messages.run_notes import note_text, similar_prefix_text
-from lockdoctor.output.messages.suggested_commands import DEFAULT_MAX_TARGETS
-from lockdoctor.output.status import BLOCKING, SUSPECT, kind_status
 from lockdoctor.remediation.bootstrap import RemediationRunner
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
@@ -88,156 +88,12 @@ from lockdoctor.runtime.terminal import print_message, write_output, write_rende
 from lockdoctor.scan.bootstrap import execute_scan
 from lockdoctor.scan.last_scan import find_last_scan, repeat_last_scan
 from lockdoctor.scan.prepare import Run, load_config, prepare_run
-from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
+from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest
 
 PLAN_FILE_MODE = 0o600
 """A saved plan is readable only by its owner, because key names may be sensitive."""
 
 CONFIRM_ON_TERMINAL = "To confirm, run `revoke` on a terminal"
-
-_VERDICT_BY_FLAG_VALUE = {
-    word: kind for kind in SELECTABLE_VERDICTS for word in (kind.value, kind_status(kind))
-}
-"""Maps the values of --verdict, both verdict names and statuses, to verdict kinds."""
-_STATUS_BY_FLAG_VALUE = {
-    SUSPECT: SUSPECT,
-    BLOCKING: BLOCKING,
-    VerdictKind.BLOCKED_QUEUE.value: BLOCKING,
-}
-"""The values of --verdict that select only the suspected leaks with a certain STATUS."""
-
-
-def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selection:
-    """
-    Translate the flags of `revoke` into a Selection.
-
-    Args:
-        may_prompt: Whether it prompts before it writes, and so may offer unconfirmed leaks.
-    """
-    if "" in flags.target or "" in flags.lock_key:
-        raise ConfigError("A name is empty. Give the name of a lock, a key or a lease.")
-    lease_by_argument = {argument: try_parse_lease_id(argument) for argument in flags.target}
-    leases = tuple(
-        (lease, os.fsencode(text)) for text, lease in lease_by_argument.items() if lease is not None
-    )
-    verdicts = frozenset(
-        _VERDICT_BY_FLAG_VALUE[value]
-        for value in flags.verdict
-        if value not in _STATUS_BY_FLAG_VALUE
-    )
-    how = flags.how or (Action.REVOKE.value if flags.outside_keys else None)
-    # A leak can leave thousands of sessions, and a person confirms them in groups.
-    is_uncapped = may_prompt and flags.sessions and not flags.whole_prefix
-    return Selection(
-        action=Action(how) if how else None,
-        leases=tuple(lease for lease, _ in leases),
-        lease_arguments=leases,
-        names=tuple(
-            os.fsencode(text) for text, lease in lease_by_argument.items() if lease is None
-        ),
-        keys=tuple(parse_lock_keys(flags)),
-        sessions=flags.sessions,
-        verdicts=verdicts,
-        statuses=frozenset(
-            _STATUS_BY_FLAG_VALUE[value]
-            for value in flags.verdict
-            if value in _STATUS_BY_FLAG_VALUE
-        ),
-        caller=Caller.PROMPT if may_prompt else Caller.SCRIPT,
-        min_held_s=flags.min_held_s,
-        max_targets=flags.max_targets or (sys.maxsize if is_uncapped else DEFAULT_MAX_TARGETS),
-        pids=frozenset(flags.pid if flags.sessions else ()),
-        quarantine_s=max(1, math.ceil(flags.quarantine_s)),
-        force=flags.force,
-        outside_keys=flags.outside_keys,
-        max_keys=flags.max_keys,
-        whole_prefix=flags.whole_prefix,
-    )
-
-
-def is_interactive(flags: RevokeFlags) -> bool:
-    """
-    Return whether these flags make `revoke` prompt for confirmation before it writes.
-
-    This ignores --dry-run and whether there is a terminal, so that neither affects the plan.
-    """
-    return not (flags.yes or flags.plan is not None or flags.format == OutputFormat.JSON)
-
-
-def build_revoke_scan_request(
-    run: Run[RevokeFlags], selection: Selection
-) -> ScanRequest | NamedRequest:
-    """
-    Build the request for the scan that precedes a plan.
-
-    Named targets and --sessions do not need a prefix.
-    """
-    flags, config = run.flags, run.config
-    policy = replace(
-        run.policy,
-        named_locks=frozenset(selection.names),
-        named_keys=frozenset((*selection.keys, *selection.names)),
-    )
-    # A recent scan's keepalives may be reused only if a person confirms the plan. Scripts and
-    # --sessions must observe a keepalive in this run.
-    may_follow_up = run.may_follow_up and not (flags.yes or flags.plan or flags.sessions)
-    window_s = flags.window_s
-    # Without --how, a script must still watch: only that shows a holder's retries, and deleting
-    # just the key of a deadlocked holder would let both jobs run.
-    has_chosen = selection.action is not None or selection.caller is Caller.PROMPT
-    is_forced = selection.is_named and selection.force and has_chosen
-    if is_forced and flags.window is None and not (selection.min_held_s or selection.sessions):
-        # --force needs no evidence, so do not wait for a keepalive
-        window_s, may_follow_up = 0.0, True
-    if selection.is_named and not (flags.selects_keys or selection.sessions):
-        subjects = (
-            *(
-                Subject(name=argument, lease_id=lease_id, may_be_gone=True)
-                for lease_id, argument in selection.lease_arguments
-            ),
-            *(Subject(name=argument) for argument in selection.names),
-            *(Subject(name=key, is_key=True) for key in selection.keys),
-        )
-        return NamedRequest(
-            subjects=subjects,
-            policy=policy,
-            window_s=window_s,
-            addresses=run.history_addresses,
-            mode=run.mode,
-            may_follow_up=may_follow_up,
-            is_script=selection.caller is Caller.SCRIPT,
-        )
-    has_prefix = flags.selects_keys or list_configured_prefixes(config.tables)
-    only_sessions = selection.sessions and not (selection.is_named or has_prefix)
-    return ScanRequest(
-        prefixes=() if only_sessions else select_prefixes(flags, config.tables),
-        policy=policy,
-        window_s=window_s,
-        addresses=run.history_addresses,
-        mode=run.mode,
-        scans_sessions=selection.sessions or bool(selection.leases),
-        decides_all_sessions=True,
-        may_follow_up=may_follow_up,
-    )
-
-
-def validate_flags(selection: Selection, flags: RevokeFlags) -> None:
-    """Raise ConfigError for flags that contradict each other."""
-    action = None if selection.action is Action.REVOKE else selection.action
-    selects_targets = (
-        replace(selection, caller=Caller.SCRIPT, action=action) != Selection() or flags.selects_keys
-    )
-    for flag, value in (("--from-plan", flags.from_plan), ("--undo", flags.undo)):
-        if value is not None and selects_targets:
-            raise ConfigError(f"{flag} has its own targets. Remove the flags that select targets.")
-    if flags.undo is not None and (flags.from_plan or flags.plan or flags.dry_run):
-        raise ConfigError("--undo has no plan. Remove --plan, --from-plan and --dry-run.")
-    if flags.plan is not None and (flags.yes or flags.from_plan is not None):
-        raise ConfigError("--plan only saves a plan. Execute it afterwards with --from-plan.")
-    if selection.whole_prefix and not (flags.prefix or flags.prefix_hex):
-        raise ConfigError("--whole-prefix needs --prefix on the command line.")
-    if selection.whole_prefix and selection.is_named:
-        raise ConfigError("--whole-prefix selects every lock. Remove it, or the named targets.")
 
 
 class _RevokeRun(Struct, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from lockdoctor.cli import main
 from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
-from lockdoctor.commands.revoke.runner import (
+from lockdoctor.commands.revoke.selection import (
     build_revoke_scan_request,
     build_selection,
     is_interactive,

@@ -7,7 +7,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from lockdoctor.commands.revoke.options import RevokeFlags
-from lockdoctor.commands.revoke.runner import build_revoke_scan_request, build_selection
+from lockdoctor.commands.revoke.selection import build_revoke_scan_request, build_selection
 from lockdoctor.config.file import Config
 from lockdoctor.core.evidence.process_data import LocalProcess, ProcessId
 from lockdoctor.core.evidence.sessions import SessionLeak

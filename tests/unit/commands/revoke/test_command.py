@@ -11,7 +11,7 @@ import pytest
 
 from lockdoctor.cli.main import main
 from lockdoctor.commands.revoke.options import VERDICT_CHOICES, RevokeFlags
-from lockdoctor.commands.revoke.runner import (
+from lockdoctor.commands.revoke.selection import (
     build_revoke_scan_request,
     build_selection,
     validate_flags,

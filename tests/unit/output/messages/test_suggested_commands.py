@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from lockdoctor.cli import main
 from lockdoctor.commands.revoke.options import RevokeFlags
-from lockdoctor.commands.revoke.runner import build_selection
+from lockdoctor.commands.revoke.selection import build_selection
 from lockdoctor.core.locks.locks import Basis, Kind, Recipe
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.revoke.options import RevokeFlags
-from lockdoctor.commands.revoke.runner import build_revoke_scan_request
+from lockdoctor.commands.revoke.selection import build_revoke_scan_request
 from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind

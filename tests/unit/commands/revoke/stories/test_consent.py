@@ -11,6 +11,11 @@ from msgspec.structs import replace
 from lockdoctor.cli.main import main
 from lockdoctor.commands.revoke import runner
 from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.revoke.selection import (
+    build_revoke_scan_request,
+    build_selection,
+    validate_flags,
+)
 from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.policy import ConfigTable
@@ -173,7 +178,7 @@ def test_sessions_are_scanned_with_the_locks_that_they_may_use(prefix, tables):
     flags = RevokeFlags(sessions=True, prefix=prefix)
     run = prepare_run(flags, ScanMode.REVOKE, Config(tables=tables))
 
-    request = runner.build_revoke_scan_request(run, runner.build_selection(flags))
+    request = build_revoke_scan_request(run, build_selection(flags))
 
     assert request.prefixes == (b"/l/",)
 
@@ -188,7 +193,7 @@ def test_sessions_are_scanned_with_the_locks_that_they_may_use(prefix, tables):
     ids=str,
 )
 def test_only_how_and_include_outside_keys_choose_the_write(flags, action):
-    selection = runner.build_selection(RevokeFlags(**flags), may_prompt=True)
+    selection = build_selection(RevokeFlags(**flags), may_prompt=True)
 
     assert selection.caller is Caller.PROMPT
     assert selection.action is action
@@ -206,4 +211,4 @@ def test_flags_with_an_unclear_target_are_rejected(flags, says):
     parsed = RevokeFlags(**flags)
 
     with pytest.raises(ConfigError, match=says):
-        runner.validate_flags(runner.build_selection(parsed), parsed)
+        validate_flags(build_selection(parsed), parsed)
