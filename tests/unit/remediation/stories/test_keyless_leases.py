@@ -29,7 +29,7 @@ def test_script_takes_no_session_of_a_growing_pool_even_if_it_timed_out(incident
     screen = incident.run(SCRIPT)
 
     assert {*pool, *others} <= incident.cluster.lease_ids
-    assert (revoke_steps(screen), "add --pid" in screen) == ([], True)
+    assert (revoke_steps(screen), "use --pid" in screen) == ([], True)
     assert "--force" not in screen
 
 

@@ -93,6 +93,17 @@ def test_script_with_a_pid_deletes_no_more_than_without(incident, keeps_alive, f
     assert incident.cluster.lease_ids == others | (set() if "--force" in flags else keeps_alive)
 
 
+@pytest.mark.parametrize(
+    ("flags", "left"),
+    [("--dry-run", "2 keyless leases of other processes"), ("--yes", "5 keyless leases that may")],
+)
+def test_leases_of_the_process_are_not_called_another_ones(incident, keeps_alive, flags, left):
+    keeps_alive |= open_sessions(incident, 3)
+    open_sessions(incident, 2)
+
+    assert f"Left alone: {left}" in incident.run(f"{COMMAND} {flags}")
+
+
 def test_session_that_gets_a_key_while_others_are_revoked_is_spared(
     incident, keeps_alive, monkeypatch
 ):
