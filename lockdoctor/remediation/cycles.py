@@ -58,6 +58,8 @@ class CycleFinder:
         self._request = request
         self._queues: dict[_Place, _Queue] = {}
         self._visited: set[_Place] = set()
+        self.is_incomplete = False
+        """Whether a search has met a session whose keys this etcd user may not list."""
 
     async def find(self, report: LockReport) -> Mapping[bytes, LockKey]:
         """Return the holder of each lock in this lock's cycle, by name; empty if it is in none."""
@@ -117,7 +119,9 @@ class CycleFinder:
         context, places = self._context, []
         asked = list(islice(sorted(sessions), MAX_SESSIONS))
         async for sample in context.cluster.read_leases(asked, with_keys=True):
-            for name in (sample.attached_keys or ()) if isinstance(sample, LeaseSample) else ():
+            names = sample.attached_keys if isinstance(sample, LeaseSample) else ()
+            self.is_incomplete |= names is None
+            for name in names or ():
                 key = LockKey(name, 0, 0, 0, sample.lease_id)
                 places.append((queue_of_key(key, context.recipes), sample.lease_id))
         # A role that may not list a lease's keys still sees those in the scanned queues.

@@ -165,7 +165,8 @@ class _Planner:
             is_only_hold = await self._history.is_only_hold(candidate.contenders[0].queued.key)
             fresh = replace(fresh, has_had_one_hold=is_only_hold)
         if not fresh.has_had_one_hold:  # a session that never had another key has not waited
-            fresh = replace(fresh, cycle=await self._find_cycle(candidate))
+            cycle = await self._find_cycle(candidate)
+            fresh = replace(fresh, cycle=cycle, is_cycle_unchecked=self._cycles.is_incomplete)
         planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
         if not isinstance(planned, Target):
             return planned

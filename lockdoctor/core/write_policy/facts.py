@@ -147,6 +147,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     """`waits_for` leads back to this session, though perhaps through another of its locks."""
     has_cycle_partner: bool = False
     """The planner found this lock in a cycle with other sessions, even if young or of retries."""
+    may_hide_cycle: bool = False
+    """The holder has waited for another lock, and this etcd user cannot see what waiters hold."""
     is_unwatched: bool = False
     """The scan could open no watch, so it has missed any wait between two reads of the keys."""
     is_in_grace_period: bool = False

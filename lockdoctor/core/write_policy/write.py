@@ -67,7 +67,9 @@ class Case(NamedTuple):
         # also kept from its session's other locks.
         is_script = self.request.caller is not Caller.PROMPT
         return any(key.role is Role.SELF_WAIT for key in self.lease.other_keys) or any(
-            facts.is_in_cycle or facts.has_cycle_partner or (facts.is_wait_mutual and is_script)
+            facts.is_in_cycle
+            or facts.has_cycle_partner
+            or (facts.is_wait_mutual if is_script else facts.may_hide_cycle)
             for facts in self.selected
         )
 
@@ -186,7 +188,7 @@ def own_lease(case: Case) -> bool:
 
 
 def hold_in_cycle(case: Case) -> bool:
-    """The hold is in a cycle of waits or retries, however young."""
+    """The hold is in a cycle of waits or retries, however young, or the role may hide one."""
     return case.is_in_cycle
 
 

@@ -102,6 +102,32 @@ def test_no_session_is_offered_if_one_leads_and_the_other_runs_a_long_job(incide
     assert "or restart a holder" in unwrapped(screen)
 
 
+@pytest.mark.parametrize("is_by_name", [True, False])
+def test_role_that_cannot_list_keys_is_warned_of_the_deadlock_and_told_its_cure(
+    incident, is_by_name
+):
+    deadlock_replicas(incident)
+    incident.cluster.attached_keys_denied = True
+    by_name, _ = revoke_steps(incident.run("scan /shop/"))
+
+    screen = unwrapped(incident.run(by_name if is_by_name else "revoke -p /shop/", "\n\n"))
+
+    assert "If it is a deadlock, skip this" in screen
+    assert "To end the session, use an etcd user that may read and write its keys." in screen
+
+
+def test_role_that_cannot_list_keys_frees_an_ordinary_leak_by_its_name(incident):
+    holder, waiter = incident.lock(A), incident.cluster.session(15)
+    incident.cluster.put(b"/services/web", b"up", holder)
+    keep_retrying(incident, A, waiter)
+    incident.cluster.attached_keys_denied = True
+    (step,) = revoke_steps(incident.run("scan /shop/"))
+
+    screen = incident.run(step, f"{A}\n")
+
+    assert ("deadlock" in screen, f"{A}/{holder:x}" in keys_of(incident)) == (False, False)
+
+
 def test_no_command_ends_the_session_of_a_declared_job(incident):
     Path("lockdoctor.toml").write_text(f'[[lock]]\nname = "{B}"\nmax_hold = "1d"\n')
     deadlock_replicas(incident, leader=0)
