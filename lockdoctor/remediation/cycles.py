@@ -56,6 +56,7 @@ class CycleFinder:
         self._context = context
         self._report = report
         self._request = request
+        self._earlier = report.session_waits.queued
         self._queues: dict[_Place, _Queue] = {}
         self._visited: set[_Place] = set()
         self.is_incomplete = False
@@ -93,16 +94,7 @@ class CycleFinder:
         # asked, if healthy locks are selected too, or if it decides only how a session is ended.
         is_ended = request.is_named and request.action is Action.REVOKE
         if request.caller is Caller.PROMPT or request.whole_prefix or is_ended:
-            sessions |= self._earlier[lock.name]
-        return sessions
-
-    @cached_property
-    def _earlier(self) -> Mapping[bytes, set[LeaseId]]:
-        """The sessions that the scan knows to have queued for each lock, even before it began."""
-        sessions = defaultdict(set)
-        for session, names in self._report.session_waits.queued_for.items():
-            for name in names:
-                sessions[name].add(session)
+            sessions.update(self._earlier.get(lock.name, ()))
         return sessions
 
     @cached_property
@@ -143,7 +135,7 @@ class CycleFinder:
         lock = next((lock for lock in locks if lock.name == queue.name), None)
         if lock is None or not can_deadlock(lock) or lock.keys[0].lease_id != holder:
             return
-        sessions = {key.lease_id for key in lock.waiters} | self._earlier[queue.name]
+        sessions = {key.lease_id for key in lock.waiters}.union(self._earlier.get(queue.name, ()))
         self._queues[queue, holder] = _Queue(lock.keys[0], sessions)
         prefix = context.recipes.definition_of(queue.recipe).queue_prefix(queue.name)
         # The replay takes a second, and a prompt should agree with the scan that suggested it.

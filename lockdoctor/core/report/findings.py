@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -70,7 +70,8 @@ class CyclePart(Struct, frozen=True, kw_only=True):
 class SessionWaits(Struct, frozen=True):
     """The locks that sessions have queued for, even with waits that time out."""
 
-    queued_for: Mapping[LeaseId, Sequence[bytes]] = {}
+    queued: Mapping[bytes, Collection[LeaseId]] = {}
+    """The sessions that have queued for each lock, even before the scan began."""
     retry_cycles: Sequence[Sequence[bytes]] = ()
     """The sorted names of the locks in each cycle of such waits."""
 

@@ -146,11 +146,7 @@ def analyze_waits(
     explained = {lock.name for lock in deadlocks}.union(*(note.locks for note in notes))
     retries = (names for group, names in cycles if len(group) > 1 and explained.isdisjoint(names))
     session_waits = SessionWaits(
-        queued_for={
-            session: [lock.name for lock in locks]
-            for session, locks in recent.waits.map_queued_locks().items()
-        },
-        retry_cycles=tuple(sorted(map(sorted, retries))),
+        recent.waits.map_queued_sessions(), tuple(sorted(map(sorted, retries)))
     )
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
     return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers(), session_waits)

@@ -90,17 +90,22 @@ class Waits:
                     tried[session] = attempt
         return tried
 
-    def map_queued_locks(self) -> dict[LeaseId, list[Lock]]:
-        """Map each session to the locks where it has queued behind a stuck hold, or for long."""
-        queued: dict[LeaseId, dict[LockId, Lock]] = {}
+    def map_queued_sessions(self) -> dict[bytes, set[LeaseId]]:
+        """Map each lock name to the sessions that queued behind its stuck hold, or for long."""
+        queued: dict[bytes, set[LeaseId]] = {}
         for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
-            for session in sessions:
-                queued.setdefault(session, {})[lock.id] = lock
-        return {session: list(locks.values()) for session, locks in queued.items()}
+            if sessions:
+                queued.setdefault(lock.name, set()).update(sessions)
+        return queued
 
     def find_mutual_waits(self) -> Iterator[tuple[set[LeaseId], set[bytes]]]:
         """Yield each group of sessions whose waits or attempts form a cycle, and its locks."""
-        queued = self.map_queued_locks()
+        # Only a session that blocks a lock can be in a cycle, and most waiters block none.
+        holders = {queue.lock.keys[0].lease_id for queue in self.queues.values()}
+        queued: dict[LeaseId, list[Lock]] = {}
+        for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
+            for session in sessions & holders:
+                queued.setdefault(session, []).append(lock)
         ahead = {it: [lock.keys[0].lease_id for lock in locks] for it, locks in queued.items()}
         for sessions in map(set, find_strong_components(ahead)):
             # A session's other locks are not in the cycle, because none of its members wants them.

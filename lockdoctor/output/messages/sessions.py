@@ -33,10 +33,12 @@ def list_session_rows(report: Report, *, shows_all: bool) -> Iterator[SessionRow
         if (key := flagged.lock.holder) and key.has_lease and not flagged.is_released:
             held[key.lease_id] = []
             awaited = queued.setdefault(key.lease_id, set())
-            awaited.update(report.session_waits.queued_for.get(key.lease_id, ()))
             # A lasting wait counts even if the lock that it is for keeps changing hands.
             if flagged.waits_for and not flagged.waits_for.is_for_reader:
                 awaited.add(flagged.waits_for.lock)
+    for name, sessions in report.session_waits.queued.items():
+        for session in filter(queued.__contains__, sessions):
+            queued[session].add(name)
     for lock in expand_locks(it for it in report.lock_groups if not it.is_released):
         # A foreign key only blocks this queue. It is listed under its own lock.
         is_held = lock.kind in CONTENDED_KINDS and not lock.foreign_holder
