@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PrefixFlags
-from lockdoctor.options.formats import FormatFlags
+from lockdoctor.options.formats import FormatFlags, OutputFormat
 from lockdoctor.options.parsers import argument, choices, duration, option, positive_int
 from lockdoctor.options.run import HistoryFlags, JournalFlags, RunFlags, SamplingFlags, SetupFlags
 from lockdoctor.options.sources import PidFlags
@@ -136,3 +136,12 @@ class RevokeFlags(
     ConnectionFlags,
 ):
     """The options of `revoke`."""
+
+    @property
+    def is_interactive(self) -> bool:
+        """
+        Whether these flags make `revoke` prompt for confirmation before it writes.
+
+        This ignores --dry-run and whether there is a terminal, so that neither affects the plan.
+        """
+        return not (self.yes or self.plan is not None or self.format == OutputFormat.JSON)

@@ -11,7 +11,6 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.commands.revoke.next_commands import MAX_NAMED_KEYS, RevokeSuggestions
-from lockdoctor.commands.revoke.selection import is_interactive
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.evidence.holds import ABANDONED_WAITER
 from lockdoctor.core.formatting import (
@@ -407,7 +406,7 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         leases = count(plan.idle_sessions, "keyless lease")
         # Without --pid, no command is suggested: each may be another service's idle session.
         # Only a person is asked about all of a process's leases. A script also skips some of those.
-        if commands.flags.pid and is_interactive(commands.flags):
+        if commands.flags.pid and commands.flags.is_interactive:
             yield Text(f"Left alone: {leases} of other processes, or that had a key just now.")
         else:
             yield Text(f"Left alone: {leases} that may belong to a session pool.")

@@ -36,7 +36,6 @@ from lockdoctor.commands.revoke.render import (
 from lockdoctor.commands.revoke.selection import (
     build_revoke_scan_request,
     build_selection,
-    is_interactive,
     validate_flags,
 )
 from lockdoctor.config.user_flags import build_user_flags, format_limit_flags
@@ -125,7 +124,7 @@ class _RevokeRun(Struct, frozen=True, kw_only=True):
     @property
     def will_prompt(self) -> bool:
         is_terminal = sys.stdout.isatty() and can_prompt()
-        return is_interactive(self.flags) and is_terminal and not self.flags.dry_run
+        return self.flags.is_interactive and is_terminal and not self.flags.dry_run
 
     @property
     def executes_without_prompt(self) -> bool:
@@ -136,7 +135,7 @@ class _RevokeRun(Struct, frozen=True, kw_only=True):
 def run_revoke(flags: RevokeFlags) -> int:
     """Run `revoke`: make or load a plan and execute it, or undo one. Return the exit status."""
     config = load_config(flags)
-    selection = build_selection(flags, may_prompt=is_interactive(flags))
+    selection = build_selection(flags, may_prompt=flags.is_interactive)
     validate_flags(selection, flags)
     journal = FileJournal(journal_path(flags.journal, os.environ))
     run = _RevokeRun(setup=prepare_run(flags, ScanMode.REVOKE, config), journal=journal)
@@ -154,7 +153,7 @@ def run_revoke(flags: RevokeFlags) -> int:
     with report_interrupted_planning():
         # Only an interactive command falls back on the last scan's prefixes. What a script revokes
         # must not depend on what somebody else scanned last.
-        if is_interactive(flags) and not (
+        if flags.is_interactive and not (
             flags.selects_keys or selection.is_named or flags.sessions
         ):
             run = replace(run, setup=repeat_last_scan(run.setup) or run.setup)

@@ -16,7 +16,6 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.cluster import list_configured_prefixes, select_prefixes
-from lockdoctor.options.formats import OutputFormat
 from lockdoctor.output.messages.suggested_commands import DEFAULT_MAX_TARGETS
 from lockdoctor.output.status import BLOCKING, SUSPECT, kind_status
 from lockdoctor.remediation.plan.model import (
@@ -83,15 +82,6 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
         max_keys=flags.max_keys,
         whole_prefix=flags.whole_prefix,
     )
-
-
-def is_interactive(flags: RevokeFlags) -> bool:
-    """
-    Return whether these flags make `revoke` prompt for confirmation before it writes.
-
-    This ignores --dry-run and whether there is a terminal, so that neither affects the plan.
-    """
-    return not (flags.yes or flags.plan is not None or flags.format == OutputFormat.JSON)
 
 
 def build_revoke_scan_request(

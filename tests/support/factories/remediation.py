@@ -12,7 +12,6 @@ from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
 from lockdoctor.commands.revoke.selection import (
     build_revoke_scan_request,
     build_selection,
-    is_interactive,
     validate_flags,
 )
 from lockdoctor.config.file import Config
@@ -125,7 +124,7 @@ class RemediationFixture:
     async def command(self, *words: str) -> tuple[RevokePlan, RevokeSuggestions]:
         """Parse `lockdoctor revoke WORDS`, scan as it does, and return its plan and suggestions."""
         flags = flags_of("revoke", *words)["flags"]
-        selection = build_selection(flags, may_prompt=is_interactive(flags))
+        selection = build_selection(flags, may_prompt=flags.is_interactive)
         validate_flags(selection, flags)
         request = build_revoke_scan_request(
             prepare_run(flags, ScanMode.REVOKE, self.config), selection
