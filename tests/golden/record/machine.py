@@ -50,7 +50,8 @@ ENVIRONMENT = {
 }
 UNSET = ("FORCE_COLOR", "NO_COLOR", "SUDO_USER", "XDG_CONFIG_HOME")
 PLACEHOLDERS = {
-    rf"(?<![\d.]){re.escape(__version__)}(?![\d.])": "VERSION",
+    # SARIF's own version, which follows its schema, can be the same number as ours.
+    rf'(?<!json",\n "version": ")(?<![\d.]){re.escape(__version__)}(?![\d.])': "VERSION",
     r"(?<=127\.0\.0\.1:)\d{5}\b": "PORT",
 }
 """Patterns for lockdoctor's version and for ephemeral ports, and their placeholders."""
