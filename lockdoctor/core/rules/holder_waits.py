@@ -83,7 +83,7 @@ class Waits:
     def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
         """Map each session that has queued behind a stuck hold, or for long, to that wait."""
         tried: dict[LeaseId, HolderWaits] = {}
-        for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
+        for lock, sessions in self._list_waits():
             attempt = self.describe(lock.id, is_attempt=True)
             for session in sessions:
                 if session not in tried or not tried[session].is_likely_cause:
@@ -93,7 +93,7 @@ class Waits:
     def map_queued_sessions(self) -> dict[bytes, set[LeaseId]]:
         """Map each lock name to the sessions that queued behind its stuck hold, or for long."""
         queued: dict[bytes, set[LeaseId]] = {}
-        for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
+        for lock, sessions in self._list_waits():
             if sessions:
                 queued.setdefault(lock.name, set()).update(sessions)
         return queued
@@ -103,7 +103,7 @@ class Waits:
         # Only a session that blocks a lock can be in a cycle, and most waiters block none.
         holders = {queue.lock.keys[0].lease_id for queue in self.queues.values()}
         queued: dict[LeaseId, list[Lock]] = {}
-        for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
+        for lock, sessions in self._list_waits():
             for session in sessions & holders:
                 queued.setdefault(session, []).append(lock)
         ahead = {it: [lock.keys[0].lease_id for lock in locks] for it, locks in queued.items()}
@@ -121,6 +121,10 @@ class Waits:
             for session in sessions:
                 stuck_holds.setdefault(session, []).append(revision)
         return Blockers(stuck_holds, long_waiters)
+
+    def _list_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
+        yield from self._list_stuck_locks()
+        yield from self._list_long_waits()
 
     def _list_long_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
         """Yield each lock with the sessions that have long waited, even in a busy queue."""
