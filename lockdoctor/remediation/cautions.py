@@ -123,7 +123,7 @@ def _list_use_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     is_over = hold.status == LEAKED or (hold.held_at_least_s or 0.0) >= (limit_s or 0.0)
     if limit_s is not None and not is_over:
         yield NotOverLimit(limit_s).sentence()
-    if hold.queued_for and not target.cycle:
+    if hold.queued_for and not _list_partners(target):
         awaited = brief_name(hold.queued_for.lock)
         yield f"Its session also queues for {awaited}, so the holder may only be waiting."
     yield from (text for doubt, text in _USE_DOUBTS.items() if doubt in hold.doubts)
@@ -143,10 +143,16 @@ def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
 
 def describe_cycle(target: Target) -> str:
     """Return the sentence that names the other locks of a target's cycle, if it is in one."""
-    others = [brief_name(name) for name, key in target.cycle.items() if key not in target.holds]
-    if others:
-        return f"It is in a cycle of waits with {join_names(sorted(others))}."
-    return "It is in a cycle of waits." if target.cycle else ""
+    if others := _list_partners(target):
+        return f"It is in a cycle of waits with {join_names(others)}."
+    if not target.cycle:
+        return ""
+    is_deadlock = any(hold.status == "deadlock" for hold in target.approved_holds)
+    return f"It {'is' if is_deadlock else 'may be'} in a cycle of waits."
+
+
+def _list_partners(target: Target) -> list[str]:
+    return sorted(brief_name(name) for name, key in target.cycle.items() if key not in target.holds)
 
 
 def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:

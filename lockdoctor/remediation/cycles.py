@@ -49,6 +49,15 @@ class _Queue(NamedTuple):
     sessions: set[LeaseId]
 
 
+class Cycle(NamedTuple):
+    """What the search from one lock has found."""
+
+    holders: Mapping[bytes, LockKey] = {}
+    """The holder of each lock in the cycle, by name; empty if none was found."""
+    is_incomplete: bool = False
+    """Whether the search met a session whose keys this etcd user may not list."""
+
+
 class CycleFinder:
     """Follows a lock's waiters to the locks that they hold. It reads each such lock once."""
 
@@ -59,20 +68,19 @@ class CycleFinder:
         self._earlier = report.session_waits.queued
         self._queues: dict[_Place, _Queue] = {}
         self._visited: set[_Place] = set()
-        self.is_incomplete = False
-        """Whether a search has met a session whose keys this etcd user may not list."""
 
-    async def find(self, report: LockReport) -> Mapping[bytes, LockKey]:
-        """Return the holder of each lock in this lock's cycle, by name; empty if it is in none."""
+    async def find(self, report: LockReport) -> Cycle:
+        """Return the cycle that this lock is in."""
         lock = report.lock
         if not can_deadlock(lock):
-            return {}
+            return Cycle()
         holder = lock.keys[0]
         queues = {lock.name: _Queue(holder, await self._list_first_sessions(report))}
         pending = queues[lock.name].sessions - {holder.lease_id}
-        seen, room = {holder.lease_id, *pending}, MAX_LOCKS
+        seen, room, is_incomplete = {holder.lease_id, *pending}, MAX_LOCKS, False
         while pending and room:
-            places = (await self._list_places(pending, lock.name))[:room]
+            places, has_unlisted = await self._list_places(pending, lock.name)
+            places, is_incomplete = places[:room], is_incomplete or has_unlisted
             room -= len(places)
             await asyncio.gather(*map(self._visit, places))
             found = {
@@ -81,7 +89,7 @@ class CycleFinder:
             queues |= found
             pending = set[LeaseId]().union(*(queue.sessions for queue in found.values())) - seen
             seen |= pending
-        return _select_cycle(queues, lock.name)
+        return Cycle(_select_cycle(queues, lock.name), is_incomplete)
 
     async def _list_first_sessions(self, report: LockReport) -> set[LeaseId]:
         """Return the sessions that count as having queued for the lock to be freed."""
@@ -106,20 +114,22 @@ class CycleFinder:
                 queues[report.lock.keys[0].lease_id].append(queue_of(report.lock))
         return queues
 
-    async def _list_places(self, sessions: Collection[LeaseId], besides: bytes) -> list[_Place]:
-        """Return the other mutex queues in which these sessions have a key."""
-        context, places = self._context, []
+    async def _list_places(
+        self, sessions: Collection[LeaseId], besides: bytes
+    ) -> tuple[list[_Place], bool]:
+        """Return these sessions' other mutex queues, and whether etcd hid the keys of any."""
+        context, places, has_unlisted = self._context, [], False
         asked = list(islice(sorted(sessions), MAX_SESSIONS))
         async for sample in context.cluster.read_leases(asked, with_keys=True):
             names = sample.attached_keys if isinstance(sample, LeaseSample) else ()
-            self.is_incomplete |= names is None
+            has_unlisted |= names is None
             for name in names or ():
                 key = LockKey(name, 0, 0, 0, sample.lease_id)
                 places.append((queue_of_key(key, context.recipes), sample.lease_id))
         # A role that may not list a lease's keys still sees those in the scanned queues.
         places += [(queue, session) for session in asked for queue in self._held[session]]
         mutexes = (place for place in places if place[0].recipe in FIFO_RECIPES)
-        return [place for place in dict.fromkeys(mutexes) if place[0].name != besides]
+        return [place for place in dict.fromkeys(mutexes) if place[0].name != besides], has_unlisted
 
     async def _visit(self, place: _Place) -> None:
         """Read which sessions recently queued for a lock, if this session holds it."""

@@ -165,8 +165,7 @@ class _Planner:
             is_only_hold = await self._history.is_only_hold(candidate.contenders[0].queued.key)
             fresh = replace(fresh, has_had_one_hold=is_only_hold)
         if not fresh.has_had_one_hold:  # a session that never had another key has not waited
-            cycle = await self._find_cycle(candidate)
-            fresh = replace(fresh, cycle=cycle, is_cycle_unchecked=self._cycles.is_incomplete)
+            fresh = await self._add_cycle(candidate, fresh)
         planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
         if not isinstance(planned, Target):
             return planned
@@ -174,14 +173,19 @@ class _Planner:
             planned = replace(planned, other_victim=await self._find_other_victim(planned))
         return _add_holder(planned, report, candidate, self._holders)
 
-    async def _find_cycle(self, candidate: Candidate) -> dict[bytes, LockKey]:
-        selection, cycle = self._selection, dict[bytes, LockKey]()
+    async def _add_cycle(self, candidate: Candidate, fresh: FreshSamples) -> FreshSamples:
+        selection = self._selection
         # A script that names a lock, and keeps its session, has chosen. The search takes a second.
         keeps_session = selection.action not in {None, Action.REVOKE}
-        if not (keeps_session and selection.is_named and selection.caller is Caller.SCRIPT):
-            for queued in (key.queued for key in candidate.contenders if key.queued.is_holder):
-                cycle |= await self._cycles.find(queued.report)
-        return cycle
+        if keeps_session and selection.is_named and selection.caller is Caller.SCRIPT:
+            return fresh
+        held = (key.queued.report for key in candidate.contenders if key.queued.is_holder)
+        cycles = [await self._cycles.find(report) for report in held]
+        return replace(
+            fresh,
+            cycle={name: key for cycle in cycles for name, key in cycle.holders.items()},
+            is_cycle_unchecked=any(cycle.is_incomplete for cycle in cycles),
+        )
 
     async def _find_other_victim(self, target: Target) -> bytes | None:
         """Return the cycle's other lock, if its question would offer to end its session."""

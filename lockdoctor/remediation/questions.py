@@ -173,7 +173,7 @@ def _describe_choices(target: Target, question: NeedsHow, end_session: EndSessio
         yield _wrap(f"{text} Only if both logs show these jobs {stuck}:")
         yield f"  {command}"
     else:
-        advice = target.obstacle.way_out.advice if target.obstacle else ""
+        advice = target.obstacle.find_way_out().advice if target.obstacle else ""
         text = f"{text} {advice}".rstrip()
         yield _wrap(f"{text} Try the cycle's other locks, or restart a holder and lose its work.")
 

@@ -171,6 +171,8 @@ class FakeCluster:
         self.alarms: tuple[ClusterAlarm, ...] | None = ()
         self.attached_keys_denied = False
         """Lookups omit attached keys, as for a role that cannot read all of them."""
+        self.unlisted_leases: set[LeaseId] = set()
+        """The same, for only these leases."""
         self.denied_prefixes: set[bytes] = set()
         self.denied_leases: set[LeaseId] = set()
         self.is_unable_to_revoke = False
@@ -529,7 +531,9 @@ class FakeCluster:
                 answered_at=answered_at,
                 raft_term=self._shown_term,
             )
-        sees_keys = with_keys and not self.attached_keys_denied
+        sees_keys = with_keys and not (
+            self.attached_keys_denied or lease_id in self.unlisted_leases
+        )
         return LeaseSample(
             lease_id=lease_id,
             asked_at=asked_at,

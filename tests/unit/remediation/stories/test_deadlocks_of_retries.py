@@ -128,6 +128,34 @@ def test_role_that_cannot_list_keys_frees_an_ordinary_leak_by_its_name(incident)
     assert ("deadlock" in screen, f"{A}/{holder:x}" in keys_of(incident)) == (False, False)
 
 
+def test_cycle_that_the_role_hides_is_ended_in_one_write(incident, monkeypatch):
+    _, winner = deadlock_replicas(incident)
+    incident.cluster.unlisted_leases.add(winner)
+    incident.run("scan /shop/")
+    steps = []
+    before_write(monkeypatch, steps.append)
+
+    screen = incident.run(f"revoke {A}", "deadlock\n")
+
+    assert (steps, incident.cluster.lease_ids) == (["revoke"], {winner})
+    assert "It may be in a cycle of waits." in unwrapped(screen)
+
+
+@pytest.mark.parametrize("names", [(A, B), (B, A)])
+def test_unlisted_waiter_adds_no_deadlock_question_to_another_lock(incident, names):
+    hidden, plain = names
+    incident.lock(hidden), incident.lock("/other/stuck")
+    incident.cluster.unlisted_leases.add(incident.lock(hidden))
+    keep_retrying(incident, "/other/stuck", incident.lock(plain))
+    incident.lock(plain)
+    incident.cluster.compact()
+
+    screen = unwrapped(incident.run(f"revoke {A} {B}", "\n\n"))
+
+    assert "also queues for /other/stuck" in screen
+    assert "deadlock" not in screen
+
+
 def test_no_command_ends_the_session_of_a_declared_job(incident):
     Path("lockdoctor.toml").write_text(f'[[lock]]\nname = "{B}"\nmax_hold = "1d"\n')
     deadlock_replicas(incident, leader=0)
