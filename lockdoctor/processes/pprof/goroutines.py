@@ -29,7 +29,7 @@ _CLIENT = (
 """
 The import path of etcd's Go client, which may follow a vendor directory.
 
-Source: the packages of each release, and goroutine dumps of clients 3.4.23, 3.5.1 and 3.6.8.
+Source: the packages of each release, and goroutine dumps of clients 3.4.23, 3.5.1, 3.6.8 and 3.7.5.
 """
 
 _SESSION = re.compile(_CLIENT + r"/concurrency\.(?:[\w.]+\.)?NewSession\.func\d+$")

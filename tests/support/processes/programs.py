@@ -4,7 +4,7 @@ from tests.support.go_programs import STRIPPED, build
 
 
 def current():
-    """The Go in PATH (Swiss-table maps) with client 3.6, stripped."""
+    """The Go in PATH (Swiss-table maps) with client 3.7, stripped."""
     return build("holder")
 
 

@@ -21,7 +21,7 @@ from tests.support.processes.recordings import Recording, recordings
 HIDE_THE_ID = {"go1.17", "go1.18", "go1.19", "go1.20", "go1.21"}
 SHOW_THE_ID = {
     *("go1.22-etcd-3.5", "go1.25-etcd-3.5", "go1.26-etcd-3.5", "go1.26-etcd-3.6"),
-    "go1.27-etcd-3.5",
+    *("go1.27-etcd-3.5", "go1.27-etcd-3.7"),
 }
 ALL = recordings()
 HIDING = [recording for recording in ALL if recording.build not in SHOW_THE_ID]

@@ -24,8 +24,6 @@ from tests.support.go_programs import SOURCES
 
 HERE = Path(__file__).parent
 PROGRAM = SOURCES / "profiled"
-NEWER_CLIENT = SOURCES / "lockclient" / "go.mod"
-"""The go.mod for etcd client 3.6, which needs a newer Go than the program's default, 3.5.1."""
 
 BUILDS = (
     ("go1.17.13", "3.5", None),
@@ -35,11 +33,12 @@ BUILDS = (
     ("go1.21.13", "3.5", None),
     ("go1.22.12", "3.5", None),
     ("go1.25.5", "3.5", None),
+    ("go1.26.8", "3.5", None),
     ("go1.27.0", "3.5", None),
-    ("local", "3.5", None),
-    ("local", "3.6", NEWER_CLIENT),
+    ("go1.27.5", "3.7", SOURCES / "lockclient" / "go.mod"),
+    ("go1.26.8", "3.6", SOURCES / "etcd-3.6" / "go.mod"),
 )
-"""Toolchain, release line of etcd's client, and the go.mod that names the client."""
+"""Toolchain, release line of etcd's client, and a go.mod that names it, unless it is 3.5.1."""
 
 KEPT = re.compile(
     r"(?:# (?:HELP|TYPE) )?(?:etcd_debugging_(?:server_)?lease_(?!ttl_total_b)|process_"
@@ -76,7 +75,7 @@ def main(*toolchains: str) -> None:
 
 
 def build(toolchain: str, module: Path | None, directory: Path) -> Path:
-    """Build the program; the toolchain `local` is the one that is installed."""
+    """Build the program with this toolchain, which Go downloads."""
     binary = directory / "profiled"
     options = [f"-modfile={module}"] if module else []
     subprocess.run(
