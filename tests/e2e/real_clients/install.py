@@ -14,7 +14,7 @@ from tests.support.go_programs import CACHE, build
 from tests.support.paths import ROOT
 
 SERVICES = Path(__file__).with_name("services")
-COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 QUIET_JAVA = "-Dslf4j.internal.verbosity=ERROR"
 
 
@@ -50,7 +50,7 @@ def install_dependencies() -> Path:
 
 def install_node(source: Path) -> list[str]:
     _require("node", "npm")
-    install = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
+    install = ["npm", "ci", "--engine-strict", "--ignore-scripts", "--no-audit", "--no-fund"]
     directory = _install("node", sorted(source.parent.iterdir()), install)
     return ["node", str(directory / source.name)]
 
@@ -61,7 +61,7 @@ def install_java(source: Path) -> list[str]:
         "java",
         sorted(source.parent.iterdir()),
         ["mvn", "--batch-mode", "--quiet", COPY_JARS, "-DoutputDirectory=lib"],
-        ["javac", "-cp", "lib/*", source.name],
+        ["javac", "--release", "25", "-cp", "lib/*", source.name],
     )
     # A small heap and no optimizing compiler, since all services share two cores.
     frugal = ["-Xmx128m", "-XX:TieredStopAtLevel=1"]
@@ -71,7 +71,7 @@ def install_java(source: Path) -> list[str]:
 def _require(*programs: str) -> None:
     for program in programs:
         if shutil.which(program) is None:
-            sys.exit(f"{program} is not in PATH. On Debian, run `sudo .ci/install`.")
+            sys.exit(f"{program} is not in PATH. docs/development/testing.md lists what CI needs.")
 
 
 def _install(name: str, files: Sequence[Path], *commands: Sequence[str]) -> Path:
