@@ -33,7 +33,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-          allow-prereleases: true
           cache: pip
           cache-dependency-path: requirements/constraints.txt
       - run: sudo .ci/install
@@ -50,7 +49,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       - run: brew install etcd
       - run: make demo
       - run: env -u CI make test # with CI set, a test fails if one of Debian's programs is missing
@@ -66,11 +65,15 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: "25"}
+      - uses: actions/setup-node@v6
+        with: {node-version: "26"}
       - run: sudo .ci/install
       - run: sudo sysctl kernel.yama.ptrace_scope=0 # --pid reads the memory of the test clients
       - run: .ci/run
@@ -85,7 +88,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: python -m pip install 'pip-audit>=2.10,<3'
       - run: pip-audit --strict --require-hashes --disable-pip -r requirements/constraints.txt
 
@@ -101,11 +104,15 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: "25"}
+      - uses: actions/setup-node@v6
+        with: {node-version: "26"}
       - run: sudo .ci/install
       - run: sudo sysctl kernel.yama.ptrace_scope=0
       - run: .ci/run prepare slow_table monitoring stories real_life
@@ -122,14 +129,18 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: "25"}
+      - uses: actions/setup-node@v6
+        with: {node-version: "26"}
       - run: sudo .ci/install
       - run: sudo sysctl kernel.yama.ptrace_scope=0
-      - run: .ci/run prepare all_macos newest_go compare coverage long_simulation answers # coverage includes `slow`
+      - run: .ci/run prepare all_macos compare coverage long_simulation answers # coverage includes `slow`
 
   newest:
     name: Each Python, and the oldest and newest libraries
@@ -152,8 +163,12 @@ jobs:
             3.15
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: "25"}
+      - uses: actions/setup-node@v6
+        with: {node-version: "26"}
       - run: sudo .ci/install
       - run: .ci/run prepare pythons oldest # pythons includes `newest`
 
@@ -169,10 +184,14 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: "25"}
+      - uses: actions/setup-node@v6
+        with: {node-version: "26"}
       - run: sudo .ci/install
       - run: .ci/run prepare all_etcds

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.commands.scan import run_in_process
 from tests.support.etcd.servers import EtcdServer
-from tests.support.go_programs import NEWEST_GO, SOURCES, build
+from tests.support.go_programs import SOURCES, build
 from tests.support.lock_clients import LockClientProcess
 
 pytestmark = [
@@ -86,7 +86,7 @@ def test_inlined_closures_and_generic_methods_get_their_code_and_stack(
 ):
     monkeypatch.chdir(SOURCES / "plant")
     monkeypatch.setenv("COLUMNS", "200")
-    binary = build("plant", toolchain=NEWEST_GO)
+    binary = build("plant")
     with (
         EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server,
         LockClientProcess([str(binary), server.endpoint], read=json.loads) as process,

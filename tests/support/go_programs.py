@@ -22,9 +22,6 @@ CACHE = Path(
 
 STRIPPED = ("-ldflags=-s -w",)
 
-NEWEST_GO = "go1.27.3"
-"""The toolchain of the stage `newest_go`. Only tests that are marked `slow` may ask for it."""
-
 
 class NoGoError(Exception):
     """No suitable Go toolchain is available. The message says what is missing."""
