@@ -9,7 +9,7 @@ prepare() {
   from_conda_forge "$ROOT/build/helm" kubernetes-helm
   create_debian
   rm -r root/usr/local
-  from_conda_forge "$PWD/root/usr/local" --always-copy --relocate-prefix /usr/local python=3.13
+  from_conda_forge "$PWD/root/usr/local" --always-copy --relocate-prefix /usr/local python=3.15
   base=$(buildah from scratch)
   buildah add --quiet "$base" root /
   buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin "$base"
