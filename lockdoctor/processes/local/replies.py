@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Iterator, Mapping
+from itertools import product
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
@@ -35,13 +36,14 @@ _JSON = re.compile(
 )
 """The same from the HTTP gateway, from the cluster ID on. Only a stream's reply ends in `}}`."""
 
-_JAVA = struct.Struct("<8x8xq8xQ16x3q")
+_JAVA_LAYOUTS = (struct.Struct("<8x8xq8xQ16x3q"), struct.Struct("<8x8xq8xQ24x3q"))
 """
 The objects that jetcd allocates in a row as it parses a reply: a header's four fields, then the
 response's mark word, its lease and TTL, and the next word.
 
 netty reuses a few buffers, so while nobody writes to etcd, each reply lands on an identical one.
-These objects have a new address each time. Seen with jetcd 0.8.5 on OpenJDK 17.
+These objects have a new address each time. OpenJDK 17 has the first layout. OpenJDK 25 has the
+second, because it puts the response's references before its numbers. Seen with jetcd 0.8.7.
 """
 
 _FRESH_MARK_WORD = 1
@@ -99,9 +101,9 @@ class ReplyFinder:
             if match := _JSON.match(data, offset):
                 lease, revision, ttl = map(int, match.group(*fields))
                 yield offset, lease, revision, ttl
-        for offset in _find_all(data, self._word):
-            if offset + _JAVA.size <= len(data):
-                revision, mark, lease, ttl, following = _JAVA.unpack_from(data, offset)
+        for offset, layout in product(_find_all(data, self._word), _JAVA_LAYOUTS):
+            if offset + layout.size <= len(data):
+                revision, mark, lease, ttl, following = layout.unpack_from(data, offset)
                 # In the reply to TimeToLive, the granted TTL follows.
                 if mark == _FRESH_MARK_WORD and following != ttl:
                     yield offset, lease, revision, ttl

@@ -31,9 +31,13 @@ def over_http(cluster=CLUSTER, revision=7, separators=(",", ":"), **fields):
     return json.dumps({"result": result}, separators=separators).encode()
 
 
-def in_java(cluster=CLUSTER, revision=7, mark=1, **fields):
+def in_java_17(cluster=CLUSTER, revision=7, mark=1, gap=16, **fields):
     fields = {"ID": LEASE, "TTL": TTL, "grantedTTL": 1 << 32 | 1, **fields}
-    return struct.pack("<4QQ16x3q", cluster, 1 << 63, revision, 2, mark, *fields.values())
+    return struct.pack(f"<4QQ{gap}x3q", cluster, 1 << 63, revision, 2, mark, *fields.values())
+
+
+def in_java_25(*args, **fields):
+    return in_java_17(*args, gap=24, **fields)
 
 
 def find(*chunks, cluster=CLUSTER, lease=LEASE):
@@ -42,7 +46,7 @@ def find(*chunks, cluster=CLUSTER, lease=LEASE):
     return {reply for address, chunk in chunks for reply in finder.find(address, chunk)}
 
 
-FORMS = pytest.mark.parametrize("encode", [over_grpc, over_http, in_java])
+FORMS = pytest.mark.parametrize("encode", [over_grpc, over_http, in_java_17, in_java_25])
 
 
 @FORMS
@@ -88,8 +92,9 @@ def test_gateway_may_add_spaces_but_its_reply_to_a_grant_is_no_keepalive():
     assert find((0, grant + b"\n")) == set()
 
 
-def test_java_object_that_a_collection_has_moved_is_not_found():
-    assert find((0, in_java(mark=1 << 3 | 1))) == set()
+@pytest.mark.parametrize("encode", [in_java_17, in_java_25])
+def test_java_object_that_a_collection_has_moved_is_not_found(encode):
+    assert find((0, encode(mark=1 << 3 | 1))) == set()
 
 
 def test_chunks_that_are_not_adjacent_are_not_joined():
