@@ -4,15 +4,10 @@ from __future__ import annotations
 
 import functools
 import re
-import sys
+import tomllib
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, TypeAlias
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    import tomli as tomllib
 
 TomlPath: TypeAlias = Sequence[str | int]
 """Table keys and array indices, outermost first."""

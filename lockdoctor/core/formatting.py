@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from datetime import datetime, timezone, tzinfo
+from datetime import UTC, datetime, tzinfo
 
 import humanize
 
@@ -46,7 +46,7 @@ _PRECISION = ((10.0, 0.1), (3600.0, 1.0), (86400.0, 60.0), (30 * 86400.0, 3600.0
 MAX_AGE_WITH_SECONDS_S = 600.0
 """`format_past_time` omits the seconds of a time that is at least this old."""
 
-_ZONE: ContextVar[tzinfo] = ContextVar("zone", default=timezone.utc)
+_ZONE: ContextVar[tzinfo] = ContextVar("zone", default=UTC)
 """The zone in which times are shown. It is one fixed offset, even across a DST change."""
 
 NAME_WIDTH = 120
@@ -144,7 +144,7 @@ def at_most(seconds: float) -> str:
 @contextmanager
 def local_times() -> Iterator[None]:
     """Within the `with` block, format times at the current local offset instead of in UTC."""
-    token = _ZONE.set(datetime.now(timezone.utc).astimezone().tzinfo or timezone.utc)
+    token = _ZONE.set(datetime.now(UTC).astimezone().tzinfo or UTC)
     try:
         yield
     finally:

@@ -122,7 +122,7 @@ class Cluster(Protocol):
     async def client_urls(self) -> tuple[str, ...]:
         """Return the URLs that the members advertise to clients."""
 
-    def watch(self, prefix: bytes, from_revision: int) -> AsyncGenerator[WatchEvent, None]:
+    def watch(self, prefix: bytes, from_revision: int) -> AsyncGenerator[WatchEvent]:
         """
         Yield the changes to a prefix's keys in revision order, until closed.
 

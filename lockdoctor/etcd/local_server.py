@@ -180,7 +180,7 @@ class EtcdServer:
             connection.request("GET", "/health")
             body = json.loads(connection.getresponse().read())
             return bool(body["health"] == "true")
-        except (OSError, ValueError, KeyError, http.client.HTTPException):
+        except OSError, ValueError, KeyError, http.client.HTTPException:
             return False
         finally:
             connection.close()

@@ -41,7 +41,7 @@ async def replay_history(connection: Connection, clock: Clock) -> Uses | None:
     """Return every key that was ever written, with its lease; None unless all of them were read."""
     try:
         return await asyncio.wait_for(_replay(connection, clock), TIMEOUT_S)
-    except (asyncio.TimeoutError, AccessDeniedError, ClusterError) as error:
+    except (TimeoutError, AccessDeniedError, ClusterError) as error:
         logger.debug("No replay of etcd's history: %r", error)
         return None
 

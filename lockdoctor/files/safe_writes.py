@@ -51,7 +51,7 @@ def _is_in_other_home(directory: Path, home: Path) -> bool:
         return uid != 0 and (
             directory.is_relative_to(home) or directory.is_relative_to(pwd.getpwuid(uid).pw_dir)
         )
-    except (OSError, KeyError):  # no such user
+    except OSError, KeyError:  # no such user
         return False
 
 
@@ -178,7 +178,7 @@ def require_own_file(path: Path, kind: FileKind) -> Path:
         # The /dev/fd/63 of `<(command)` exists, but resolves to a name that does not.
         _require_regular(path, kind, (path if path.exists() else target).stat().st_mode)
         descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return target
     try:
         require_own_content(path, kind, descriptor)

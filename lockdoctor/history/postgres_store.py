@@ -145,7 +145,7 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         while True:
             try:
                 return connect(self._address, self._wait_s)
-            except HistoryError:  # noqa: PERF203 - few rounds
+            except HistoryError:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(_RECONNECT_PAUSE_S)

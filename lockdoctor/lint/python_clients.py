@@ -128,7 +128,7 @@ class PythonClients:
     def _parse_file(self, path: Path) -> _File | None:
         try:
             return _File(path, self._texts[path]) if path in self._texts else None
-        except (SyntaxError, ValueError, RecursionError, MemoryError):
+        except SyntaxError, ValueError, RecursionError, MemoryError:
             return None
 
     def _check_client(self, file: _File, value: _Value, rest: tuple[str, ...], steps: int) -> bool:

@@ -55,7 +55,7 @@ def _parse_record(line: str) -> tuple[str, str, bool]:
     try:
         entry, _ = json.JSONDecoder().raw_decode(line, line.find("{"))
         text = next(entry[field] for field in _PAYLOAD_FIELDS if isinstance(entry.get(field), str))
-    except (ValueError, RecursionError, StopIteration, AttributeError):
+    except ValueError, RecursionError, StopIteration, AttributeError:
         return "", line, False
     # Docker splits a line at 16 KiB, and only the last part ends in a newline.
     is_partial = (

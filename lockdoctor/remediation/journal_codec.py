@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import json
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Annotated
 
 import msgspec
@@ -52,7 +52,7 @@ def encode_journal_line(line: Line) -> bytes:
     Bytes are in base64, lease IDs are written as etcdctl prints them, and times are in UTC.
     """
     fields = {"lockdoctor_journal": VERSION, **msgspec.to_builtins(line)}
-    fields["at"] = datetime.fromtimestamp(line.at, timezone.utc).isoformat(timespec="microseconds")
+    fields["at"] = datetime.fromtimestamp(line.at, UTC).isoformat(timespec="microseconds")
     if isinstance(line, Intent):
         fields["cluster_id"] = f"{line.cluster_id:x}"
         fields |= {

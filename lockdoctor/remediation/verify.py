@@ -96,7 +96,7 @@ class HandoverWatch:
         timeout_s = HANDOVER_WATCH_S + 2 * VERIFY_INTERVAL_S
         try:
             await asyncio.wait_for(self._sample_until_ended(context, stop), timeout_s)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             self.failure = "etcd did not respond in time"
         except (ClusterError, WrongClusterError) as error:
             self.failure = str(error)

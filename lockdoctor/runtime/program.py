@@ -41,7 +41,7 @@ def find_python() -> list[str]:
     options = {
         "-E": sys.flags.ignore_environment,
         "-s": sys.flags.no_user_site,
-        "-P": getattr(sys.flags, "safe_path", False),  # since Python 3.11
+        "-P": sys.flags.safe_path,
     }
     if sys.flags.isolated:
         options = {"-I": True}  # it implies those three

@@ -45,7 +45,7 @@ def _read_sysctl(name: bytes) -> str | None:
         import ctypes  # noqa: PLC0415  # slow to load, and some builds of Python lack it
 
         sysctlbyname = ctypes.CDLL(None).sysctlbyname
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return None
     buffer = ctypes.create_string_buffer(64)
     size = ctypes.c_size_t(len(buffer))

@@ -47,7 +47,7 @@ async def run_in_thread(work: Callable[[], T], *, until: float, timeout_message:
     try:
         await asyncio.wait_for(finished.wait(), until - time.monotonic())
         return outcome.result()
-    except (TimeoutError, asyncio.TimeoutError):
+    except TimeoutError:
         raise ProcessReadError(
             f"{timeout_message} in time" if timeout_message else "timed out"
         ) from None

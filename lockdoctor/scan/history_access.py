@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
@@ -249,7 +249,7 @@ class RunHistory:
     def _build_record(self, data: ScanData, report: Report) -> RunRecord:
         """Build the record to store, with accepted findings applied."""
         request = self._request
-        today = datetime.fromtimestamp(report.started_at, timezone.utc).date()
+        today = datetime.fromtimestamp(report.started_at, UTC).date()
         report = apply_acceptances(report, request.acceptances, today)
         record = build_run_record(data, report, request.mode.value, request.judged_by)
         # The history labels a cluster with its name in lockdoctor.toml, or else with its endpoint.

@@ -7,7 +7,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import cached_property
 from typing import Generic, TypeVar
 
@@ -151,7 +151,7 @@ class Run(Generic[_Flags_co]):
         Args:
             at: The time whose UTC date decides whether an acceptance has expired.
         """
-        today = datetime.fromtimestamp(at, timezone.utc).date()
+        today = datetime.fromtimestamp(at, UTC).date()
         report = apply_acceptances(report, self.config.acceptances, today)
         user_flags = self.user_flags
         # If the history saw another cluster at this address, an auto-discovered config may be for

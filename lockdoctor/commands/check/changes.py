@@ -123,7 +123,7 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
                 try:
                     claims.append(Claim(store, job, topic, at + CLAIM_S))
                     messages.append(claims[-1].message)
-                except HistoryError as error:  # noqa: PERF203  # runs once per cluster
+                except HistoryError as error:  # runs once per cluster
                     messages.append(_build_unrecorded_message(job, topic))
                     remark = f"{NO_RECORD} {safe(str(error))}"
             messages = [_join(*messages)] if is_single else messages
@@ -179,7 +179,7 @@ def _describe_access(history: HistoryLocation | None) -> str:
         return ""
     try:
         owner = history.owner()
-    except (KeyError, OSError):  # a container's user has no name, or the file was not created
+    except KeyError, OSError:  # a container's user has no name, or the file was not created
         return ""
     accounts = "root" if owner == "root" else f"root or {owner}"
     host = socket.gethostname()

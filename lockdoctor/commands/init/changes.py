@@ -86,7 +86,7 @@ def write_change(
         if dialog and not _ask_to_write(file, content, tables, dialog):
             return describe_unsaved(tables)
         file.write(content)
-    except (FileRefusedError, OutputError):
+    except FileRefusedError, OutputError:
         print_change(file, tables, ())  # so that the answers are not lost
         raise
     added = _count_additions(file, tables, comments)

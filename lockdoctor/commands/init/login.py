@@ -97,6 +97,6 @@ async def _find_denied(
         for prefix in prefixes:
             try:
                 await cluster.count_keys(prefix)
-            except AccessDeniedError as error:  # noqa: PERF203
+            except AccessDeniedError as error:
                 denied[prefix] = error
     return denied

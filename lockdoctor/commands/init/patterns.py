@@ -65,7 +65,7 @@ def _build_example(pattern: bytes, table: ConfigTable) -> bytes:
     ]
     if table.scope is Scope.PREFIX:  # anything may follow, in this segment and in deeper ones
         theirs[-1].append(b"")
-    return b"/".join(map(_merge_segments, ours, chain(theirs, repeat([b"", b""]))))
+    return b"/".join(map(_merge_segments, ours, chain(theirs, repeat([b"", b""])), strict=False))
 
 
 def _merge_segments(first: list[bytes], second: list[bytes]) -> bytes:

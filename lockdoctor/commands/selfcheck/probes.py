@@ -7,7 +7,7 @@ import contextlib
 import re
 import ssl
 from collections.abc import AsyncIterator, Sequence
-from datetime import timezone
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 
 from msgspec.structs import replace
@@ -110,7 +110,7 @@ async def _inspect_member(
         context = tls.create_context() if endpoint.uses_tls else None
         probing = probe(endpoint, context, tls.expected_name(endpoint.host))
         answer = await asyncio.wait_for(probing, settings.dial_timeout_s)
-    except (OSError, TimeoutError, asyncio.TimeoutError):
+    except OSError, TimeoutError:
         return member  # a scan does not need HTTP/1.1
     not_after = (answer.certificate or {}).get("notAfter")
     version = _VERSION_FIELD.search(answer.response)
@@ -136,9 +136,9 @@ def clock_ahead_s(
         return None
     try:
         date = parsedate_to_datetime(match[1].decode("ascii"))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
-    server_s = date.replace(tzinfo=date.tzinfo or timezone.utc).timestamp()
+    server_s = date.replace(tzinfo=date.tzinfo or UTC).timestamp()
     return server_s - answered_at, server_s + 1 - asked_at
 
 

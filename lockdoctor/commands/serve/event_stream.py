@@ -71,7 +71,7 @@ class EventStreams:
                     await asyncio.wait_for(
                         board.wait_for_change(seen_version), KEEPALIVE_INTERVAL_S
                     )
-                except asyncio.TimeoutError:
+                except TimeoutError:
                     yield ": still here\n\n"
         finally:
             self._open_count -= 1

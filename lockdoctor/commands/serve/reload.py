@@ -61,7 +61,7 @@ class Reloader:
             try:
                 await asyncio.wait_for(self._requested.wait(), FILE_POLL_INTERVAL_S)
                 break
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 if _file_states(self.setup.files) != self._known_file_states:
                     break
         self._requested.clear()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import base64
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)-----END")
@@ -36,7 +36,7 @@ def read_validity(pem: bytes) -> Validity | None:
             content for tag, content in fields if tag != _VERSION_TAG
         )
         begins_at, expires_at = (_parse_time(*time) for time in _split_der(validity))
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
     return Validity(begins_at, expires_at)
 
@@ -58,4 +58,4 @@ def _parse_time(tag: int, content: bytes) -> float:
     text = content.decode("ascii")
     if tag == _UTC_TIME_TAG:  # two digits stand for the years 1950 to 2049
         text = ("19" if text >= "50" else "20") + text
-    return datetime.strptime(text, "%Y%m%d%H%M%SZ").replace(tzinfo=timezone.utc).timestamp()
+    return datetime.strptime(text, "%Y%m%d%H%M%SZ").replace(tzinfo=UTC).timestamp()

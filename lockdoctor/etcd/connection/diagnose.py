@@ -60,7 +60,7 @@ async def diagnose_endpoint(
         explaining = _explain_plaintext(endpoint, fallback)
     try:
         return await asyncio.wait_for(explaining, timeout_s)
-    except (TimeoutError, asyncio.TimeoutError):
+    except TimeoutError:
         return f"no answer within {timeout_s:g}s"
     except socket.gaierror:
         return f"the name {one_line(endpoint.host)} cannot be resolved"
@@ -256,7 +256,7 @@ async def _serves_http2(endpoint: Endpoint) -> bool:
             return (await reader.readexactly(len(EMPTY_SETTINGS_FRAME)))[3] == EMPTY_SETTINGS_FRAME[
                 3
             ]
-        except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError):
+        except asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError:
             return False
         finally:
             writer.transport.abort()
@@ -269,7 +269,7 @@ async def _speaks_tls(endpoint: Endpoint) -> bool:
     context.verify_mode = ssl.CERT_NONE
     try:
         await probe(endpoint, context)
-    except (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError):
+    except ssl.SSLEOFError, ConnectionResetError, BrokenPipeError:
         return False
     except ssl.SSLError as error:
         return error.reason not in NOT_TLS_REASONS

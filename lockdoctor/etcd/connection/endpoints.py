@@ -129,7 +129,7 @@ def discover_endpoints(domain: str, name: str = "") -> tuple[str, ...]:
         record = f"_{service}{suffix}._tcp.{domain}"
         try:
             answer = resolve(record, "SRV", search=True)
-        except (NXDOMAIN, NoAnswer):
+        except NXDOMAIN, NoAnswer:
             failures.append(f"{record} does not exist")
         except DNSException as error:
             failures.append(f"{record}: {one_line(str(error))}")

@@ -162,7 +162,10 @@ def identity_call(member: Member) -> Callable[..., Awaitable[Any]]:
     """
 
     async def read_identity(
-        _request: object, *, timeout: float, metadata: Sequence[tuple[str, str]]
+        _request: object,
+        *,
+        timeout: float,  # noqa: ASYNC109  # the signature of a gRPC call
+        metadata: Sequence[tuple[str, str]],
     ) -> Any:
         if member.allows_status:
             try:

@@ -70,7 +70,7 @@ class NameParameter(NamedTuple):
         try:
             if self.function.encode() in source:
                 yield from self._list_names_in(ast.parse(source))
-        except (SyntaxError, ValueError, RecursionError, MemoryError):
+        except SyntaxError, ValueError, RecursionError, MemoryError:
             yield ANY_NAME
 
     def _list_names_in(self, tree: ast.Module) -> Iterator[NamePattern]:

@@ -6,7 +6,7 @@ import base64
 import enum
 import json
 from collections.abc import Iterable, Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from itertools import chain, islice
 from typing import Any, TextIO
 
@@ -134,7 +134,7 @@ def parse_lease_json(text: str | None) -> LeaseId:
 
 def timestamp_json(at: float) -> str:
     """Format a POSIX timestamp as ISO 8601 in UTC, with milliseconds."""
-    return datetime.fromtimestamp(at, timezone.utc).isoformat(timespec="milliseconds")
+    return datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds")
 
 
 def scalar_json(value: Any) -> Any:

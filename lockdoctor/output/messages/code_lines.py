@@ -285,7 +285,7 @@ def _format_path(path: str, root: str) -> str:
     try:
         relative = os.path.relpath(path)
         return os.path.relpath(path, root) if relative.startswith("../") else relative
-    except (OSError, ValueError):  # the current directory has been deleted
+    except OSError, ValueError:  # the current directory has been deleted
         return path
 
 

@@ -186,7 +186,8 @@ class SessionTable(Struct, frozen=True):
                 ([*holds, *map("queues for {}".format, waits)], ()) if is_narrow else (holds, waits)
             )
             lines += zip_longest([shorten_lease(hex_id(lease_id))], [pid], *lists, fillvalue="")
-        columns = map(Column, ("SESSION", "PID", "HOLDS", "QUEUES FOR"), zip(*lines, strict=True))
+        headings = ("SESSION", "PID", "HOLDS", "QUEUES FOR")
+        columns = map(Column, headings, zip(*lines, strict=True), strict=False)
         return [column for column in columns if any(column.cells)]
 
 

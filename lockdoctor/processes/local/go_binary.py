@@ -50,7 +50,7 @@ def read_word_size(file: BinaryIO) -> int | None:
         entry = os.pread(file.fileno(), 64, table + names_index * entry_size)
         offset, size = struct.unpack_from("=24xQQ" if is_64_bit else "=16xII", entry)
         names = os.pread(file.fileno(), min(size, 1 << 16), offset).split(b"\0")
-    except (struct.error, OverflowError, OSError):
+    except struct.error, OverflowError, OSError:
         return None
     return None if _GO_SECTIONS.isdisjoint(names) else 8 if is_64_bit else 4
 

@@ -56,7 +56,7 @@ class ProcessMemory:
         """Return up to `size` bytes, ending before the first that is not mapped."""
         try:
             data = os.pread(self._descriptor, size, address)
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             return b""
         if not data:  # an unmapped address is an error; only a dead address space is empty
             raise ProcessLookupError

@@ -157,7 +157,7 @@ def _parse_samples(body: bytes) -> Iterator[tuple[str, Mapping[str, str], float]
             continue
         try:
             families = list(text_string_to_metric_families(text + "\n"))
-        except (ValueError, LookupError):
+        except ValueError, LookupError:
             continue
         for sample in (sample for family in families for sample in family.samples):
             if sample.name in WANTED_METRICS and 0 <= sample.value <= MAX_COUNTER_VALUE:

@@ -88,10 +88,8 @@ def run_isolated(work: Callable[[], Iterable[T]], has_time: Callable[[], bool]) 
 
 def _start_child() -> subprocess.Popen[bytes]:
     # The working directory is often the user's source, and no module may be imported from there.
-    # Python 3.10 has no -P, but also imports nothing before it runs the command.
-    options = ["-P"] if sys.version_info >= (3, 11) else []
     return subprocess.Popen(  # our own interpreter and code
-        [*find_python(), *options, "-c", _START_CHILD, *sys.path],
+        [*find_python(), "-P", "-c", _START_CHILD, *sys.path],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

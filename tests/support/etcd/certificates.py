@@ -101,7 +101,7 @@ def _builder(
     key: ec.EllipticCurvePrivateKey,
     days: tuple[int, int] = (-1, 1),
 ) -> x509.CertificateBuilder:
-    now = dt.datetime.now(dt.timezone.utc)
+    now = dt.datetime.now(dt.UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -93,7 +93,7 @@ class CronJob:
         except ClusterError as error:
             return FailedCheck(at=clock.now(), took_s=0.0, reason=str(error))
         report = replace(report, user_flags=UserFlags(prefixes=(self.prefix.decode(),)))
-        today = datetime.fromtimestamp(clock.now(), timezone.utc).date()
+        today = datetime.fromtimestamp(clock.now(), UTC).date()
         return CheckResult(
             report=apply_acceptances(report, self.acceptances, today),
             took_s=0.0,

@@ -13,7 +13,7 @@ import enum
 import math
 from bisect import bisect_left
 from collections.abc import Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import cached_property
 
 from lockdoctor.commands.check.health import CheckResult
@@ -285,7 +285,7 @@ class OutcomeFinder:
         The report lists an acceptance only together with a verdict, but such a finding can stay
         open without one.
         """
-        today = datetime.fromtimestamp(self._report.ended_at, timezone.utc).date()
+        today = datetime.fromtimestamp(self._report.ended_at, UTC).date()
         for acceptance in self._check.acceptances:
             name = tracked.lock_name
             is_covered = name is None or (

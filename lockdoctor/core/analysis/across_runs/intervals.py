@@ -33,7 +33,7 @@ def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
         started_at=previous.started_at,
         probes=(*previous.probes, *current.probes),
         revision_snapshots=(*previous.revision_snapshots, *current.revision_snapshots),
-        prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes)),
+        prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes, strict=True)),
         # Overwriting is safe: a lease's current samples already include the carried-over ones.
         samples={**previous.samples, **current.samples},
         unread={**unread, **current.unread},

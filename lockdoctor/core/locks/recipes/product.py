@@ -60,7 +60,7 @@ class Template(Struct, frozen=True):
         if not all(value or name == ROOT for name, value in zip(names, values, strict=True)):
             return b""
         texts = [text.encode() for text in self.parts[::2]]
-        return texts[0] + b"".join(map(bytes.__add__, values, texts[1:]))
+        return texts[0] + b"".join(map(bytes.__add__, values, texts[1:], strict=True))
 
 
 class ProductInfo(Struct, frozen=True):

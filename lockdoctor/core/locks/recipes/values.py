@@ -22,7 +22,7 @@ def parse_json_object(value: bytes) -> dict[str, Any] | None:
     """Parse a value as a JSON object; return None if it is not one."""
     try:
         return json.loads(value) if value.startswith(b"{") else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

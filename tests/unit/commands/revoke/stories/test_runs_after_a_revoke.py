@@ -42,7 +42,7 @@ def freed_at(capfd: pytest.CaptureFixture[str]) -> list[float]:
     assert findings
     evidence = (item for finding in findings for item in finding["evidence"])
     times = {item["freed_at"] for item in evidence if item["kind"] == "freed-before"}
-    return [datetime.fromisoformat(at.replace("Z", "+00:00")).timestamp() for at in times]
+    return [datetime.fromisoformat(at).timestamp() for at in times]
 
 
 def test_release_time_is_that_of_the_revoke_not_the_end_of_verify(
