@@ -26,8 +26,6 @@ Each message tells the person on call what failed and what to try next. An expec
 (the lease is gone, the request was refused) is returned as a value, not raised.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -5,8 +5,6 @@ The name of a compiled library has its Python and its machine, so all of them fi
 uv installs for a Python and a machine that are not here.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import itertools

@@ -6,8 +6,6 @@ its name. The messages of etcd and of pprof's profiles are built from the field 
 .proto files (The etcd Authors, Google; both Apache-2.0).
 """
 
-from __future__ import annotations
-
 import sys
 from importlib.metadata import PackageMetadata, distributions
 

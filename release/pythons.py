@@ -4,8 +4,6 @@ Runs the portable tests on the supported Pythons that are found here, with the n
 The interpreters are those of PATH, of pyenv and of uv.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

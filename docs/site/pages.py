@@ -5,8 +5,6 @@ The navigation is the index docs/README.md. Files outside docs that a page links
 site, under `repository`.
 """  # noqa: INP001  # a hook, no package
 
-from __future__ import annotations
-
 import json
 import os.path
 import re

@@ -1,7 +1,5 @@
 """Rewrite a command line typed with the habits of etcdctl and kubectl into the one click parses."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Decide which [clusters.NAME] a run reads, and so which [[lock]] tables apply to it."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Remove passwords and tokens from a command line that a report shows."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

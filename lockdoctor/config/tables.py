@@ -1,7 +1,5 @@
 """Read the [[prefix]] and [[lock]] tables of lockdoctor.toml."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, TypeAlias
 

@@ -1,7 +1,5 @@
 """Find the line that defines a key or table in a TOML document, which tomllib does not report."""
 
-from __future__ import annotations
-
 import functools
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Convert the values in lockdoctor.toml. Each converter raises ValueError for a bad one."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import math

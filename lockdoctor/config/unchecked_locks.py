@@ -1,7 +1,5 @@
 """Find the [[lock]] tables that no prefix reaches. A [[lock]] itself selects no keys."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from lockdoctor.core.locks.locks import Kind

@@ -1,7 +1,5 @@
 """Repeat the user's flags in suggested commands, without secrets."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields

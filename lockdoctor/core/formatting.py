@@ -5,8 +5,6 @@ Keys, values and server messages are untrusted. Escaped text contains only print
 line breaks, control characters, escape sequences, bidirectional overrides or invisible characters.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Find an etcd binary, and run it as a throwaway server on loopback ports."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import importlib.util

@@ -10,8 +10,6 @@ dependencies, which saves a tenth of the startup time of `check` (see `make benc
 Import `etcd3` after this module, never before. If etcd3 loads by itself, its messages are used.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import importlib.util

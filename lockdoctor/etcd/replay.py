@@ -1,7 +1,5 @@
 """Replay the whole history of a small etcd, to learn which keys each lease has ever had."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import aclosing

@@ -7,8 +7,6 @@ would grow it toward 2 GiB. So a page is read at LATEST, which is not cached, an
 the keys that changed since are read at the past revision, in small responses.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any

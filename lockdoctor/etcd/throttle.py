@@ -1,7 +1,5 @@
 """Limit the rate and concurrency of lease lookups, so that a scan does not slow etcd down."""
 
-from __future__ import annotations
-
 import math
 
 from lockdoctor.core.interfaces import Clock

@@ -1,7 +1,5 @@
 """What depends on the etcd release: known lease bugs, and changes in behavior."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Parses where the history is stored: a SQLite file or a PostgreSQL database."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -5,8 +5,6 @@ Text is UTF-8, with or without a byte order mark, or UTF-16 with one (PowerShell
 that). Lines may end in LF, CRLF or CR. The limits are documented in docs/reference/limitations.md.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import io

@@ -1,7 +1,5 @@
 """Decides which files lockdoctor may write, and writes them atomically."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

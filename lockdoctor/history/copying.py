@@ -1,7 +1,5 @@
 """Copy a history between SQLite files and PostgreSQL databases, and verify the copy."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ The cluster ID alone cannot tell: etcd derives it from the members' peer URLs, s
 were started with default flags have the same one. Each address therefore has its current lineage.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 from collections.abc import Collection, Iterable, Sequence

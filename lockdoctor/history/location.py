@@ -1,7 +1,5 @@
 """Find the history that a command should use, from flags, environment and config file."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

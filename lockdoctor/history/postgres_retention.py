@@ -1,7 +1,5 @@
 """Delete expired runs from a history in PostgreSQL, one batch at a time."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from lockdoctor.files.history_location import DatabaseAddress

@@ -1,7 +1,5 @@
 """The history in PostgreSQL, which runs on many hosts can share."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """Keep the SQLite history small: delete runs by age and by file size."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Find the prefix that the user meant, among those under which earlier runs saw keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Compares findings with those of an earlier run, by fingerprint."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections import Counter

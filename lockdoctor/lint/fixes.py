@@ -12,8 +12,6 @@ A wrong fix ends mutual exclusion silently, which is worse than the leak. Every 
 leads to a description.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

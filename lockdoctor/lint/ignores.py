@@ -1,7 +1,5 @@
 """Applies ignore comments of the form `// lockdoctor: ignore[RULE] REASON`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

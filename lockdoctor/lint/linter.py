@@ -1,7 +1,5 @@
 """The linter's entry point, which says what to install if the `lint` extra is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path

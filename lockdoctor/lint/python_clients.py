@@ -5,8 +5,6 @@ Redis, ZooKeeper and tooz clients have a `lock` method too. So in a file that im
 library, a call counts only if its receiver can be nothing but an etcd client.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import re

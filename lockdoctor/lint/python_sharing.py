@@ -1,7 +1,5 @@
 """What other code in a Python file can do with a lock that a function shares with it."""
 
-from __future__ import annotations
-
 import ast
 import enum
 from collections import defaultdict

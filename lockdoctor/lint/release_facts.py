@@ -1,7 +1,5 @@
 """How a function releases its lock. These facts are no findings, and healthy code has them too."""
 
-from __future__ import annotations
-
 import enum
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds and reads the Go and Python files under the paths given to `lint`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Shell completion: cluster names, and our changes to typer's completion."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """The --format option that most commands share."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 from typing import ClassVar

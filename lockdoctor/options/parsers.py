@@ -1,7 +1,5 @@
 """Declare options as dataclass fields, parse their values, and suggest fixes for typos."""
 
-from __future__ import annotations
-
 import difflib
 import enum
 from collections.abc import Iterable

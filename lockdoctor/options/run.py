@@ -1,7 +1,5 @@
 """Flags for sampling, output, history and journal, and the full option sets of scan and list."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar

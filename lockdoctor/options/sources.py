@@ -1,7 +1,5 @@
 """The flags for sources other than etcd's API: processes, captures, logs and metrics."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar

@@ -4,8 +4,6 @@ The topics of `lockdoctor help TOPIC`: options that several commands accept.
 Each topic is a function that never runs. Its docstring and its parameters become the help.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -6,8 +6,6 @@ because a spreadsheet would run the cell as a formula. These characters are also
 separator such as `;`, because a spreadsheet may split lines on something other than the comma.
 """
 
-from __future__ import annotations
-
 import csv
 import enum
 import io

@@ -1,7 +1,5 @@
 """Describe the events of a continuous scan, and fold the ones that repeat."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The facts about a lock that all formats show: the terminal table, HTML, CSV and JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """The rows of the lock and lease tables as plain values, shared by terminal and HTML output."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The STATUS word of a lock. Every command uses the same word for the same state."""
 
-from __future__ import annotations
-
 import enum
 from functools import cache
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Render terminal output as a self-contained SVG image."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Iterable

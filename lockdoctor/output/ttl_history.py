@@ -1,7 +1,5 @@
 """The sampled TTL of one lease, prepared for display: its samples, resets and sparkline."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Load the sections of verdicts.md, lint-rules.md and glossary.md, which ship in the package."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

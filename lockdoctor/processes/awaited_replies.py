@@ -1,7 +1,5 @@
 """Chooses the leases for which a search of local processes waits for a keepalive."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterator, Mapping

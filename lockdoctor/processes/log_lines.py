@@ -1,7 +1,5 @@
 """Recovers the lines that a program wrote from the log of a container runtime, journald or CI."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

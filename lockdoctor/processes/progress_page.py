@@ -1,7 +1,5 @@
 """Fetches the `progress_url` page on which a lock's holder reports its progress."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 

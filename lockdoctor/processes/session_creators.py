@@ -1,7 +1,5 @@
 """Finds which goroutines created a process's sessions, and where in the code."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

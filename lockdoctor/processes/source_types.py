@@ -1,7 +1,5 @@
 """The protocols that process sources implement, and the data that they return."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol, runtime_checkable
 

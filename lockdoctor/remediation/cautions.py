@@ -5,8 +5,6 @@ We do not know whether a holder is notified, steps down, panics or carries on. S
 true of every client, and the manual says what particular ones do.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

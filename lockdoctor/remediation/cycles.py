@@ -6,8 +6,6 @@ the other job's attempts. If just that lock's key were deleted, both jobs would 
 reports standing waits only after 30s.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import defaultdict

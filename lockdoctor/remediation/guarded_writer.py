@@ -1,7 +1,5 @@
 """Guarded, journaled writes to etcd, and reading back those whose outcome is unclear."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial

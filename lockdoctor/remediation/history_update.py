@@ -1,7 +1,5 @@
 """Record in the history which holds lockdoctor has force-released."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from functools import partial

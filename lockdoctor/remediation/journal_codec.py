@@ -1,7 +1,5 @@
 """Encode and decode the lines of the journal: one JSON object per intent or outcome."""
 
-from __future__ import annotations
-
 import enum
 import json
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Read what a scan does not: which holds a lease has ever had, and what its other keys are for."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Collection, Mapping

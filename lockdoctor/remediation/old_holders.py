@@ -5,8 +5,6 @@ One process can have both a leak and a healthy nine-hour job. A user who has jus
 the prompt must not lose it to our next sentence.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property

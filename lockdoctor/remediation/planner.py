@@ -1,7 +1,5 @@
 """Build a `revoke` plan from a scan report and fresh reads of each candidate."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Confirmation prompts. The user must type a name or a number, never just "y"."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import sys

@@ -5,8 +5,6 @@ A question has at most six lines at 100 columns, besides its list of keys and th
 answer. What applies to several questions is in the plan above them.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

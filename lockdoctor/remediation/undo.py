@@ -1,7 +1,5 @@
 """`revoke --undo`: move quarantined keys back to their original lease."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

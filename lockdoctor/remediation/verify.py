@@ -1,7 +1,5 @@
 """Sample the freed locks: briefly after a handover, or with --verify to see if a leak is back."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, field

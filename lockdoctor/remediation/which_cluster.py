@@ -1,7 +1,5 @@
 """Show which cluster a write goes to, and check that the config file was written for it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Logging setup and version information, for troubleshooting and bug reports."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import platform

@@ -1,7 +1,5 @@
 """Maps a command's report or error to its exit status and error message."""
 
-from __future__ import annotations
-
 import enum
 from typing import TYPE_CHECKING, Any, cast
 

@@ -1,7 +1,5 @@
 """Find a command that starts this lockdoctor from cron or sudo, where it may not be in PATH."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

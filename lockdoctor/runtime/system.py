@@ -5,8 +5,6 @@ Each function tests for a behavior, not for a system's name. Signals and termina
 here, because lockdoctor uses only what both systems have. `.ci/run macos` emulates the differences.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

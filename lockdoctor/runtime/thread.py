@@ -1,7 +1,5 @@
 """Runs blocking work in a daemon thread, so that it cannot delay the program's exit."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Let `check` skip the locks whose verdicts cannot have changed since an earlier check."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from itertools import chain

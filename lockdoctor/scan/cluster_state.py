@@ -1,7 +1,5 @@
 """Track the cluster's status, members, raft terms and revisions during a scan."""
 
-from __future__ import annotations
-
 import contextlib
 
 from lockdoctor.core.interfaces import Cluster, MemberStatus

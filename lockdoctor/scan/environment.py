@@ -1,7 +1,5 @@
 """The external dependencies of a scan: the cluster, clock, history and other data sources."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct, field

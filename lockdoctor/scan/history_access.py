@@ -1,7 +1,5 @@
 """Load earlier runs from the history for a scan, and store the scan in it."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Keep track of which processes own which leases, as found by this run or an earlier one."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
 

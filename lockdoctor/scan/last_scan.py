@@ -1,7 +1,5 @@
 """Repeat this cluster's last scan, for an interactive `revoke` that was given no target."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Follow the findings of a continuous scan from one report to the next."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from lockdoctor.core.analysis.across_runs.history_record import list_ended_holds

@@ -1,7 +1,5 @@
 """What a single scan shows while it samples: the progress bar and the live table."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from lockdoctor.core.analysis.analyze import analyze

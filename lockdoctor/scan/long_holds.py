@@ -7,8 +7,6 @@ this comparison is the only evidence. Nothing else makes a scan wait for those k
 before any similar key had been acquired and released.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Track the holds whose verdict could still change with time. The wait rules use this as input."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from lockdoctor.core.inference.holds import find_aging_since

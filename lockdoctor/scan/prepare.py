@@ -1,7 +1,5 @@
 """Prepare a run from its flags and mode: the config, policy, connection, history and request."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import socket

@@ -1,7 +1,5 @@
 """A sleep that ends early when the scan is asked to stop."""
 
-from __future__ import annotations
-
 import asyncio
 
 from lockdoctor.core.interfaces import Clock, StopRequest

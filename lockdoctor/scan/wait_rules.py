@@ -5,8 +5,6 @@ Each rule is a pure function of an `Outlook`, which includes the current time. T
 none of `WAIT_RULES` returns a reason, or when its window ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Builds the `Code` lists of some locks: searches the text, follows each name, and merges."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple

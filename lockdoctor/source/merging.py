@@ -1,7 +1,5 @@
 """Merges the places that lint, the identifier search and the text search find for one lock."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import Struct

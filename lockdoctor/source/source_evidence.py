@@ -1,7 +1,5 @@
 """Add what --source shows to a report: lint's results, the identifier search, and text matches."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable

@@ -6,8 +6,6 @@ several locks, so a goroutine may belong to another. And a healthy job can store
 a function that the list lacks, so finding no goroutine proves nothing.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache

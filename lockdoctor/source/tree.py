@@ -1,7 +1,5 @@
 """Walks and reads the files of --source, within the time that a report can wait for them."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import heapq

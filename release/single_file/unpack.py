@@ -4,8 +4,6 @@ Unpacks the libraries of the single file: Python loads compiled ones from direct
 The first start fills a directory in the user's cache; each later one uses it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from importlib.machinery import EXTENSION_SUFFIXES

@@ -1,7 +1,5 @@
 """Benchmark `check` with weeks of history against the same check with a new history."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tempfile

@@ -1,7 +1,5 @@
 """The clients in the lease lookup benchmark: lockdoctor, plain grpc.aio, etcdctl and Go."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

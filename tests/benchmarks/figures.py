@@ -1,7 +1,5 @@
 """Statistics over repeated measurements: spreads, and ratios between clients."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ just after it acquired the lock, which is the worst case: the next keepalive is 
 Neither side is charged for reading or typing.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -5,8 +5,6 @@ The jobs alternate with limit.py, the lower bound, on one etcd. Ratios are compu
 so other load on the machine affects both sides.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -7,8 +7,6 @@ A snapshot takes one sample of each lease, and a default scan three. This takes 
 It uses lockdoctor's client at the same rate, but parses no flags and does no analysis.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

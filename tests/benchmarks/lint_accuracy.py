@@ -7,8 +7,6 @@ commit. The `tune` part was used to write the rules, `held` was evaluated once a
 between repositories counts once.
 """
 
-from __future__ import annotations
-
 import csv
 import hashlib
 import math

@@ -1,7 +1,5 @@
 """Benchmark the effect of lease lookups on other clients' write latency."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

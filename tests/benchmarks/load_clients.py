@@ -4,8 +4,6 @@ Load generators that put keys, look up leases or send keepalives, and print resu
 Each runs in its own process, so they do not compete for one interpreter.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

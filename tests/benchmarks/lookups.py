@@ -8,8 +8,6 @@ for etcdctl, which starts once per lookup.
 For a quicker run, use --leases 2000 --repeats 2 --days 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

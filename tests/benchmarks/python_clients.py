@@ -4,8 +4,6 @@ Look up leases with one of the Python clients, and print the measurements as JSO
 Each repeat runs in a new process, so CPU and memory are attributed to that client alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

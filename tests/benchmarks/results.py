@@ -1,7 +1,5 @@
 """Benchmark results, with the field names used in build/bench.json."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Measure full lockdoctor runs, from process start to exit."""
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

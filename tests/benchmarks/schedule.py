@@ -1,7 +1,5 @@
 """Benchmark the memory, CPU and lookups needed to sample a million leases, without etcd."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

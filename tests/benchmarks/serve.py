@@ -5,8 +5,6 @@ Each finding asks for an early save of the history, so this is the worst case fo
 checkouts watch one etcd at the same time, so other load on the machine affects them alike.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

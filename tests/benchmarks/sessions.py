@@ -5,8 +5,6 @@ The command is timed from the answer to its exit, which leaves out the scan. Fla
 does not know are passed on to `revoke`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -7,8 +7,6 @@ are model-labelled. For each language, the five names with the lowest SHA-256 ar
 which was used to write the search. The part `held` is only for measuring it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Format benchmark results. Repeated measurements are shown as `median (min-max)`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from rich.table import Table

@@ -1,7 +1,5 @@
 """Tests for spreads and ratios of repeated measurements."""
 
-from __future__ import annotations
-
 from tests.benchmarks.figures import Spread, ratios
 
 

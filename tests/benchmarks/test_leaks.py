@@ -1,7 +1,5 @@
 """The requests for one session with many leaks, as counted by a real etcd."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the lint corpus, and its confidence intervals."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Smoke test for the write latency benchmark."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

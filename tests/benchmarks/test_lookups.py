@@ -1,7 +1,5 @@
 """Small-scale smoke tests for the lookup, job, history and scheduling benchmarks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The cost of looking for lease IDs in a large Python heap. With -s, it prints the figures."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

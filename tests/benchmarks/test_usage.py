@@ -1,7 +1,5 @@
 """Tests for measuring a command's resource usage."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Measure a command's elapsed time, CPU time and peak memory."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Bulk-load leases, locks and keys into etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """`lockdoctor demo` as a subprocess: its output and its cleanup."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """`lockdoctor guard` with a real etcd and real clients: statuses, reports, signals."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

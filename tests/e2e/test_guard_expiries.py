@@ -1,7 +1,5 @@
 """`lockdoctor guard` and locks that expire while its command runs, on a real etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """`lockdoctor guard` with a real etcd behind a slow link."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

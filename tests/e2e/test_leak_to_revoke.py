@@ -1,7 +1,5 @@
 """The main job, from a leak to its revocation: the installed program on a real etcd, without Go."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

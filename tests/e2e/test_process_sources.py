@@ -1,7 +1,5 @@
 """`scan --pprof`, `--pprof-file` and `--metrics`: reporting, validation and secret handling."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

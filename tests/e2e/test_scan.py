@@ -1,7 +1,5 @@
 """`lockdoctor scan` against a real etcd: exit statuses, output streams and interruptions."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

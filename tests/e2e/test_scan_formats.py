@@ -1,7 +1,5 @@
 """The JSON, CSV and HTML output of `lockdoctor scan` against a real etcd."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

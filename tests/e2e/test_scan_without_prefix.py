@@ -1,7 +1,5 @@
 """`scan`, `list` and `watch` without a prefix, on a terminal and in a script."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

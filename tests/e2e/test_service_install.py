@@ -1,7 +1,5 @@
 """The service guide, from its install commands to a mailed `revoke` in another account's shell."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

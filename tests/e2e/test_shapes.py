@@ -5,8 +5,6 @@ This is a sample of what tests/simulation/shapes.py draws. All services of a tes
 so that one run of a command covers them all.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

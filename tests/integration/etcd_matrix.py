@@ -6,8 +6,6 @@ in permissions run just the auth tests. With --all, each line runs every etcd te
 time.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

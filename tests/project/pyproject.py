@@ -1,7 +1,5 @@
 """The package metadata in pyproject.toml."""
 
-from __future__ import annotations
-
 import tomllib
 
 from tests.support.paths import ROOT

@@ -1,7 +1,5 @@
 """Rules for the tests themselves."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

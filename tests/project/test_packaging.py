@@ -1,7 +1,5 @@
 """Package metadata, extras and wheel contents."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

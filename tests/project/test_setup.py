@@ -1,7 +1,5 @@
 """What `make` does with an unsuitable Python, and where it gets etcd. Nothing is downloaded."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

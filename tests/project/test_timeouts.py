@@ -1,7 +1,5 @@
 """No test outlives its timeout, and a failed one leaves no process behind."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 

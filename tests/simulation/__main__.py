@@ -18,8 +18,6 @@ worlds also fails if a statement was too rare to be tested.
 Without --first, it searches random worlds for 30 minutes at most.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import secrets

@@ -5,8 +5,6 @@ Each lock has two weeks of holds from a simulated company, and `check` runs ever
 at first with no configuration. The clients leak no sessions, so every alarm is about the lock.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import statistics

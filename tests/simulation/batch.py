@@ -1,7 +1,5 @@
 """The work of one audit process. Unless it is forked, it cannot import this from `__main__`."""
 
-from __future__ import annotations
-
 from tests.simulation.draw import world
 from tests.simulation.events import check_continuous_scan, check_stored_holds
 from tests.simulation.judge import Tally, check_worlds

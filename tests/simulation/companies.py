@@ -7,8 +7,6 @@ are estimates with wide ranges. A lock is leaked if no client will release it wh
 running.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from bisect import bisect_right

@@ -6,8 +6,6 @@ run for days. `predict` therefore works out what the checks see of each hold, an
 lockdoctor's own record, rules and `init`. test_alarms.py compares it with real checks.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import math

@@ -1,7 +1,5 @@
 """Plays a lock's holds on a fake etcd, and runs lockdoctor's own `check` every five minutes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import tempfile

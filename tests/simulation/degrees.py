@@ -1,7 +1,5 @@
 """How often each status of a long hold was right, counted once per lock."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Iterator

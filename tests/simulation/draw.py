@@ -5,8 +5,6 @@ This uses plain `random` because Hypothesis prefers small examples and repeats t
 changes: only 45 of its 250 worlds had clients of different kinds.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ Simulating those days would take minutes per world, so list_past_holds() compute
 tests/simulation/test_earlier_runs.py compares it with what real runs store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Checks the ending and the length of every hold that the history has recorded."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks the reports and events of a continuous scan against a world's ground truth."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

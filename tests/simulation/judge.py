@@ -1,7 +1,5 @@
 """Checks every statement in a world's reports against the ground truth."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, fields

@@ -4,8 +4,6 @@ The healthy behavior that etcd cannot tell from each `likely` verdict.
 A likely verdict may be wrong only where the ground truth shows its look-alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Bugs injected into lockdoctor, each with the check that must catch it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Statements without a predicate: those that no world produces, and those that claim nothing."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence import (
     code,
     keys,

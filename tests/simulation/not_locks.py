@@ -4,8 +4,6 @@ Runs cron, and a person's scans, beside healthy keys that behave like locks, and
 They share one history, so `check` gets to know whatever the watch of a scan has seen.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

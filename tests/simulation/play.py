@@ -1,7 +1,5 @@
 """Replays a world's calls on the fake cluster while lockdoctor's real workflows scan it."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Iterable

@@ -1,7 +1,5 @@
 """Measures recall: which problems were detectable at the end of a world, and were reported."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Checks that default plans and unattended remediation target only proven leaks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from lockdoctor.remediation.plan.model import Target

@@ -1,7 +1,5 @@
 """Fixed worlds: incidents from public reports, and regression cases for false statements."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -5,8 +5,6 @@ A service without a bug must get no finding. With one leak added, every command 
 lock, and besides it only locks that are stuck behind it.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import math

@@ -1,7 +1,5 @@
 """Alarms from cron: a leak keeps warning however it ends, and one answer quiets a job."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the generated history matches what real `serve` runs store."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

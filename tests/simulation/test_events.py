@@ -1,7 +1,5 @@
 """Tests continuous scans of the fixed worlds against the ground truth."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.analysis.live_events import EventKind

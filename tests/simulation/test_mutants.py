@@ -1,7 +1,5 @@
 """Tests that the simulation catches bugs injected into lockdoctor."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.judge import Tally

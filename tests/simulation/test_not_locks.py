@@ -1,7 +1,5 @@
 """Healthy keys that behave like a stuck lock get no warning from cron for their behavior."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.clients.not_locks import NOT_LOCKS, NotALock, restarts

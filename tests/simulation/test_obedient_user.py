@@ -1,7 +1,5 @@
 """Tests that following lockdoctor's printed steps never ends a healthy hold, or hides a leak."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

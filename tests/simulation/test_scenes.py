@@ -1,7 +1,5 @@
 """Tests the reports on the fixed worlds against the ground truth."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.judge import Tally

@@ -1,7 +1,5 @@
 """Tests that every statement a report can make has a predicate or a listed exemption."""
 
-from __future__ import annotations
-
 import enum
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """Tests that no shape of a healthy service gets a finding, and that none hides a leak."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.clients.shapes import LONG_JOBS, Service

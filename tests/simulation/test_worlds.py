@@ -1,7 +1,5 @@
 """Tests the reports and plans on random worlds against the ground truth."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.batch import check_batch

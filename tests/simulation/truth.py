@@ -6,8 +6,6 @@ lockdoctor cannot see: what a key is for, who keeps a lease alive, and what has 
 on it, and each call is recorded so that it can be replayed on the fake cluster.
 """
 
-from __future__ import annotations
-
 import bisect
 import enum
 import heapq

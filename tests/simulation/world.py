@@ -1,7 +1,5 @@
 """A simulated cluster as plain data: its clients, its faults and lockdoctor's runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Compares output with golden files. `pytest DIRECTORY --update` rewrites them."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Collection, Mapping
 from pathlib import Path

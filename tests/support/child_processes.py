@@ -1,7 +1,5 @@
 """Keeps a failed test from waiting for its child processes, or leaving them behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Selects the tests, examples and combinations of `make test`. Longer runs try them all."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Async test helpers that wait with a timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Builds the Go programs under tests/support/clients, cached by a hash of their sources."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

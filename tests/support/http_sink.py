@@ -1,7 +1,5 @@
 """An HTTP server that records POST requests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

@@ -1,7 +1,5 @@
 """Real third-party lock clients: Go's concurrency package, etcdctl lock and python-etcd3."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

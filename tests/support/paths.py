@@ -1,7 +1,5 @@
 """Paths of the project and of the test data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 TESTS = Path(__file__).parents[1]

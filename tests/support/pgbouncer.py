@@ -1,7 +1,5 @@
 """Runs Debian's PgBouncer in transaction pooling mode in front of a test database."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A PostgreSQL server for tests, from Debian's package, in a temporary directory."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

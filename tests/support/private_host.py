@@ -1,7 +1,5 @@
 """A mount namespace in which root can install a service without changing this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Locates third-party programs that tests run."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -1,7 +1,5 @@
 """Earlier releases of lockdoctor, from the repository's history."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Find the fields of a `LockContext` that a rule can read, from its source alone."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import textwrap

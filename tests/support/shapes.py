@@ -1,7 +1,5 @@
 """The ordinary ways in which a service without a bug uses etcd's locks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """A model of a lease in etcd's lessor: renewals, leader promotions and expiry."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """An SMTP server that records the messages it receives."""
 
-from __future__ import annotations
-
 import contextlib
 import email
 import email.policy

@@ -1,7 +1,5 @@
 """Runs programs on a pseudo-terminal, where they behave differently than in a pipe."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

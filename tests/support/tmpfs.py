@@ -1,7 +1,5 @@
 """A place for the files of test servers that must not wait for a busy disk."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

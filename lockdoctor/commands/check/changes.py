@@ -4,8 +4,6 @@
 Cron mails whatever a job prints, so a check prints nothing unless an alert is due.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """The `check` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.options.cluster import LIMIT_FLAGS, LimitFlags
 

@@ -4,8 +4,6 @@ Hash the IDs of jobs, findings and destinations.
 The history stores these IDs, so the hash must never change.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 

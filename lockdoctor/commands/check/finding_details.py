@@ -1,7 +1,5 @@
 """Render a finding's details as plain lines, for plugin output, mails and webhooks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.commands.check.summary import finding_summary

@@ -1,7 +1,5 @@
 """Combine verdicts, limits and failures into the one status of a health check."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

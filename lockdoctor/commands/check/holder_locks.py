@@ -1,7 +1,5 @@
 """Find the locks that a restart of a holder would interrupt."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 

@@ -4,8 +4,6 @@ Identify a job: one cron line or timer that runs `check`.
 Each job keeps its own record of the notifications that it has sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import ipaddress

@@ -1,7 +1,5 @@
 """Write the result of `check` as JSON."""
 
-from __future__ import annotations
-
 from typing import TextIO
 
 from lockdoctor.commands.check.health import (

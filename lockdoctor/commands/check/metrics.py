@@ -1,7 +1,5 @@
 """The metrics of one check, and the -w and -c thresholds on them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 

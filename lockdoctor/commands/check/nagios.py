@@ -4,8 +4,6 @@ Write a check's result in Nagios plugin format: a status line with perfdata, the
 Source: the guidelines of the Monitoring Plugins project, "Plugin output".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TextIO
 

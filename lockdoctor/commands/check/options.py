@@ -1,7 +1,5 @@
 """The options of `check`."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Report a check's start and end to a monitoring service like healthchecks.io."""
 
-from __future__ import annotations
-
 import threading
 import time
 from urllib.parse import SplitResult, urlsplit, urlunsplit

@@ -8,8 +8,6 @@ Labels that apply to the whole check, such as `cluster`, also keep the textfiles
 apart. If two files have the same metric with the same labels, node_exporter drops one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple, TextIO

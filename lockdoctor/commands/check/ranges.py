@@ -1,7 +1,5 @@
 """Parse the Nagios threshold ranges that -w and -c take."""
 
-from __future__ import annotations
-
 import math
 import re
 

@@ -1,7 +1,5 @@
 """Run `check --treat`. A failure here never hides the result of the check."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

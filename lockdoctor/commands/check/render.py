@@ -1,7 +1,5 @@
 """Render `check -o table`: the status line, followed by the output of `scan`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TextIO
 

@@ -1,7 +1,5 @@
 """Deliver a check's result to stdout, files, notifications and the ping service."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import os

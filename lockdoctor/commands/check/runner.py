@@ -1,7 +1,5 @@
 """Run `check` on one cluster, or on all of them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """Build a check's status line: the worst finding, or an overview if there is none."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Lock clients that behave like Go's concurrency package, built on python-etcd3."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

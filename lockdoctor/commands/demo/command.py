@@ -1,7 +1,5 @@
 """The `demo` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from lockdoctor.options.parsers import option

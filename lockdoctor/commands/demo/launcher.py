@@ -1,7 +1,5 @@
 """Run lockdoctor commands against the demo's etcd, isolated from the user's settings and files."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """Run the demo: an incident with real etcd clients, diagnosed with lockdoctor's own commands."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """The demo's workloads: a service that leaks its lock, a healthy worker and an election."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The `fleet` command."""
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Render the clusters that share a history, for a terminal and as HTML."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Baselines: accepted leftovers, one per line, in a file that people review and edit."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Run the guarded command, and forward signals to it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The `guard` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.guard.options import GuardFlags
 
 EXAMPLES = """\b

@@ -1,7 +1,5 @@
 """Snapshot etcd before and after a command, and sample the leases of whatever it left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ Find the locks that expire while the guarded command runs.
 the snapshot after the command no longer shows that lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """The file of --junit, which every run replaces, or CI would read an earlier run's pass."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Compare snapshots of etcd from before and after a command, to find what it left behind."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Render the result of `guard` as text, JSON and JUnit XML."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import TextIO

@@ -1,7 +1,5 @@
 """Run `guard`: snapshot etcd, run the command, and report what it left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The commands `history runs`, `show`, `changes`, `prune`, `export` and `copy`."""
 
-from __future__ import annotations
-
 import typer
 
 from lockdoctor.commands.history.options import CopyFlags, PruneFlags, SubjectFlags

@@ -1,7 +1,5 @@
 """Write the stored history as JSON."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO

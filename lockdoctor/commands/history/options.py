@@ -1,7 +1,5 @@
 """The options of `history`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Render the stored history as terminal tables and CSV."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TextIO, TypeVar

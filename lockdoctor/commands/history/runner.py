@@ -1,7 +1,5 @@
 """Run the `history` subcommands: runs, show, changes, prune, export and copy."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Format past times for `history` and `journal`: "3 hours ago" on a terminal, dates elsewhere."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Turn a person's answer into a table, whether it was typed or given as flags."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

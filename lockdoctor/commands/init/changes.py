@@ -1,7 +1,5 @@
 """Change the config file after showing what that does, or only print the change."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO

@@ -1,7 +1,5 @@
 """The `init` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.options.cluster import LimitFlags
 

@@ -4,8 +4,6 @@ Change a config file: append tables, or change a duration in one. Every other by
 Nothing is written unless the config reader accepts the result and finds the new settings in effect.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

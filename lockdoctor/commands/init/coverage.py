@@ -1,7 +1,5 @@
 """Find the declared and force-released locks whose next leak cron would not report."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 
 from lockdoctor.commands.init.family import Family

@@ -6,8 +6,6 @@ config file does not say. It is visible in the process list and in the subject o
 never holds a secret.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Word the steps around the cron line: grants, whose login it has, and whether it is needed."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tables that a run of `init` has so far, and which patterns are safe to add to them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Describe a family's holds: in a question, and in the comment above its table."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

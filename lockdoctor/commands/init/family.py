@@ -1,7 +1,5 @@
 """The one record of `init`: a family of locks, from its history to its [[lock]] table."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct, field

@@ -1,7 +1,5 @@
 """Join the scanned locks with their history, and group them into families."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Find the etcd login that the config file gives cron, and test what it may read."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple

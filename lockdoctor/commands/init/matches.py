@@ -1,7 +1,5 @@
 """List the other keys that a chosen pattern affects, and point out those that may be long jobs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple

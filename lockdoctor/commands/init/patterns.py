@@ -5,8 +5,6 @@ A lock has no keys while it is free, so the scan cannot tell: /locks/* also matc
 that only the file knows. The tables themselves are compared instead.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from itertools import chain, repeat

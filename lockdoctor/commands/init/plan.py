@@ -5,8 +5,6 @@ After an incident, the operator has named one lock and may be logged in as root.
 little about what cron should do, so a plan starts from the existing setup and only adds to it.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ A limit replaces the warning after 10 minutes of blocking, and lets `revoke --ye
 hold. So `init` sets one unasked only if it delays no warning by much, and overrides no table.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

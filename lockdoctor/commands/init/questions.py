@@ -1,7 +1,5 @@
 """Ask a person about the families that could be long jobs, leaders or leaks."""
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Callable, Sequence

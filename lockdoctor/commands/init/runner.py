@@ -1,7 +1,5 @@
 """Run `init`: scan, propose, ask, write, and print the cron line."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import sys

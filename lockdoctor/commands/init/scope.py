@@ -1,7 +1,5 @@
 """Tell a run about single locks from one that sets up checks. No answer may narrow the checks."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 
 from lockdoctor.core.locks.locks import outermost_prefixes

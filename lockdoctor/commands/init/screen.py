@@ -1,7 +1,5 @@
 """Print what `init` has to say, and read a person's answers."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO

@@ -1,7 +1,5 @@
 """Join a scan with the history: which locks there are, and which checks read them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

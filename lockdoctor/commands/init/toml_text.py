@@ -1,7 +1,5 @@
 """The TOML that `init` writes: tables, commented-out tables, and the beginning of a new file."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from collections.abc import Mapping, Sequence

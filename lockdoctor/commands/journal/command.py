@@ -1,7 +1,5 @@
 """The commands `journal list`, `journal show` and `journal restore`."""
 
-from __future__ import annotations
-
 import typer
 
 from lockdoctor.commands.journal.options import EntryFlags, ListFlags, RestoreFlags

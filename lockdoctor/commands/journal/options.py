@@ -1,7 +1,5 @@
 """The options of `journal`."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """Run `journal list` and `journal show`, and render their output as text, JSON or CSV."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial

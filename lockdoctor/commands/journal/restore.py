@@ -1,7 +1,5 @@
 """`journal restore`: show the plan, ask, and print the result."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Sequence

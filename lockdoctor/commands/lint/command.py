@@ -1,7 +1,5 @@
 """The `lint` command."""
 
-from __future__ import annotations
-
 import enum
 import sys
 from dataclasses import dataclass

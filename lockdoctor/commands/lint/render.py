@@ -1,7 +1,5 @@
 """Renders a lint report as text, CI annotations, JSON or SARIF, and reads SARIF baselines."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`lockdoctor explain`: print the docs for a status, verdict, table column or lint rule."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The `explain` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from lockdoctor.options.formats import FormatFlags

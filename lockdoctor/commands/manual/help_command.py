@@ -1,7 +1,5 @@
 """The `help` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from lockdoctor.options.parsers import argument

@@ -1,7 +1,5 @@
 """Show, print and install the man pages."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The `man` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import typer

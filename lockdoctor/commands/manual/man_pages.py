@@ -1,7 +1,5 @@
 """Build the man pages from the help of each command and topic, and render them as roff."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re

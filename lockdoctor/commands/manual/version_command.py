@@ -1,7 +1,5 @@
 """The `version` command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TextIO
 

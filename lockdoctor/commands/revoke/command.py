@@ -1,7 +1,5 @@
 """The `revoke` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.revoke.options import (
     ExecutionFlags,
     OverrideFlags,

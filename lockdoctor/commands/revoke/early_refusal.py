@@ -6,8 +6,6 @@ self-deadlock. The first two require a configured limit. The third requires a se
 holder's lease. One sample is enough to show that there is neither a limit nor a second key.
 """
 
-from __future__ import annotations
-
 from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Policy

@@ -1,7 +1,5 @@
 """The JSON output of `revoke` and `journal restore`."""
 
-from __future__ import annotations
-
 from typing import TextIO
 
 from lockdoctor.core.formatting import safe

@@ -5,8 +5,6 @@ A suggestion changes only the flags that it has to. It never contains --yes, so 
 command shows its own plan and asks for confirmation. It never selects a key that may be data.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path

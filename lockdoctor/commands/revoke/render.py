@@ -1,7 +1,5 @@
 """Render the terminal output of `revoke`: the plan, results, summary, verification and undo."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice

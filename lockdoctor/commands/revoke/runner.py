@@ -1,7 +1,5 @@
 """Run `revoke`: scan, plan, confirm, execute and verify."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

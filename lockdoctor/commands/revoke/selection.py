@@ -1,7 +1,5 @@
 """Translate the flags of `revoke` into what it selects, and the scan that this needs."""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

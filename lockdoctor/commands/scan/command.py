@@ -1,7 +1,5 @@
 """The `scan` command."""
 
-from __future__ import annotations
-
 from lockdoctor.options.run import SOURCES_BRIEF, ScanFlags
 
 EXAMPLES = """\b

@@ -1,7 +1,5 @@
 """The `list` command."""
 
-from __future__ import annotations
-
 from lockdoctor.options.run import ListFlags
 
 EXAMPLES = """\b

@@ -1,7 +1,5 @@
 """The `scan` and `list` commands: run a scan, and write its report in the requested format."""
 
-from __future__ import annotations
-
 import hashlib
 from functools import partial
 

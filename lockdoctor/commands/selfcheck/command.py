@@ -1,7 +1,5 @@
 """The `selfcheck` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.check.options import ExpiryFlags
 from lockdoctor.options.cluster import ConnectionFlags, PositionalPrefixFlags
 from lockdoctor.options.formats import FormatFlags

@@ -1,7 +1,5 @@
 """Probe etcd for `selfcheck`: query each member, and try the steps of a scan."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

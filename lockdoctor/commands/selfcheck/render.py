@@ -1,7 +1,5 @@
 """Render the result of `selfcheck` as a table and as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TextIO
 

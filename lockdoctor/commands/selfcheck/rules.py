@@ -1,7 +1,5 @@
 """Rate what `selfcheck` observed: the cluster's members and the current user's permissions."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from typing import NamedTuple, TypeAlias

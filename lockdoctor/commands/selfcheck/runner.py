@@ -1,7 +1,5 @@
 """Run `selfcheck`: probe etcd, check the local history and journal, and print the result."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from functools import partial

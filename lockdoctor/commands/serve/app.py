@@ -1,7 +1,5 @@
 """The HTTP routes of `serve`: pages, metrics, the JSON API and the health probes."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Access control for `serve`: basic auth, and a Host check against DNS rebinding."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

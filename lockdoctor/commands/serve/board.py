@@ -1,7 +1,5 @@
 """The state that the scans publish and the HTTP handlers read."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable

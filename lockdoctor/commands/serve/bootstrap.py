@@ -1,7 +1,5 @@
 """Build the server's setup from its flags and config files, at startup and on each reload."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The `serve` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.serve.options import ServeFlags
 from lockdoctor.errors import ConfigError, format_install_hint
 

@@ -1,7 +1,5 @@
 """The findings that ended in the last day, for someone who arrives after the alert."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from lockdoctor.core.analysis.live_events import EndedFinding

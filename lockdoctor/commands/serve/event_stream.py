@@ -1,7 +1,5 @@
 """Stream lock events to HTTP clients as server-sent events (SSE)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """The previous holds of one lock, for its page: how long each lasted, and how it ended."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Render /metrics: the gauges of `check`, event counters, and a series per finding."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Run a continuous scan for each cluster, and restart it when it fails or its config changes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

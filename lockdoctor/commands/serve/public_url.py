@@ -1,7 +1,5 @@
 """Parse --public-url, the URL under which a reverse proxy serves the web UI."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from urllib.parse import unquote, urlsplit

@@ -1,7 +1,5 @@
 """Reload the server's configuration on request, or when one of its files changes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping

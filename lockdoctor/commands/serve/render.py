@@ -1,7 +1,5 @@
 """Render the HTML pages of `serve`: all clusters, one cluster, and one lock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from urllib.parse import quote

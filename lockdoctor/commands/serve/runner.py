@@ -1,7 +1,5 @@
 """Run the `serve` command: wire up the config, the server and the signal handlers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

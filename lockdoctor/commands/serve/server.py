@@ -1,7 +1,5 @@
 """Run the HTTP server alongside the scans, and apply config reloads to both."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

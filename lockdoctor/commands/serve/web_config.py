@@ -4,8 +4,6 @@ Read the --web-config file: TLS and basic auth, in the format of Prometheus expo
 Source: docs/web-configuration.md of prometheus/exporter-toolkit.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The `show` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.show.options import ShowFlags
 from lockdoctor.options.run import SOURCES_BRIEF
 

@@ -1,7 +1,5 @@
 """Run `show --explain-kind`: report which lock recipe matches a key, and why the others do not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import TextIO

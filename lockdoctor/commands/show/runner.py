@@ -1,7 +1,5 @@
 """Run `show`: sample one lock or lease, and print the details."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from contextlib import suppress

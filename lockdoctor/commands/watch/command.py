@@ -1,7 +1,5 @@
 """The `watch` command."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.watch.options import WatchCommandFlags
 
 EXAMPLES = """\b

@@ -1,7 +1,5 @@
 """Decode terminal input into key presses."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The options of `watch`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags

@@ -1,7 +1,5 @@
 """Run `watch`: a live screen on a terminal, otherwise one line per event."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

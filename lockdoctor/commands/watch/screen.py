@@ -1,7 +1,5 @@
 """Draw the `watch` screen: a header line, the lock table, events, and the key hints."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The state of the `watch` screen, and how key presses, new data and resizes change it."""
 
-from __future__ import annotations
-
 import enum
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Control the terminal for `watch`: the alternate screen, unbuffered input and redraws."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

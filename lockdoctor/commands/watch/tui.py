@@ -1,7 +1,5 @@
 """Run the `watch` screen: the redraw loop, keyboard input and terminal signals."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

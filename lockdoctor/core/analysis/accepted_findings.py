@@ -1,7 +1,5 @@
 """Apply the acceptances in lockdoctor.toml, which silence known findings until a date."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date
 

@@ -1,7 +1,5 @@
 """The entry point of the analysis: turn the data of one run into its report."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

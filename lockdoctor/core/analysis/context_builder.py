@@ -1,7 +1,5 @@
 """Build a lock's LockContext from the scan data."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from functools import cached_property

@@ -11,8 +11,6 @@ with that of analyzing every lock.
 `make bench` measures the gain.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence

@@ -7,8 +7,6 @@ sampled as usual. Only samples and observations are reused, never verdicts: the 
 applied again, with this run's settings.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

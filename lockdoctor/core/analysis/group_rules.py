@@ -1,7 +1,5 @@
 """The rules for groups of keys: held locks that pile up, and duplicate registrations."""
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import re

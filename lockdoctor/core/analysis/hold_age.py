@@ -1,7 +1,5 @@
 """Work out how long the keys under a prefix have existed, waited, and held their locks."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from functools import cached_property

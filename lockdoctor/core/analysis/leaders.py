@@ -1,7 +1,5 @@
 """Track leaders and registrations during a scan, and find elections without a leader."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import takewhile

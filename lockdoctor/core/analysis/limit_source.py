@@ -1,7 +1,5 @@
 """Find the setting that gives a lock its hold limit, and any limit that it overrides."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, Thresholds
 

@@ -1,7 +1,5 @@
 """The events and the live state that a continuous scan publishes to `watch` and `serve`."""
 
-from __future__ import annotations
-
 import enum
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Analyze the locks under one prefix, each on its own."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from functools import cached_property
 from itertools import chain

@@ -1,7 +1,5 @@
 """Find the sessions that have queued behind each current hold, even if they used several keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from lockdoctor.core.analysis.scan_data import ScanData

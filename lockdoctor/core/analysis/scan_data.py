@@ -1,7 +1,5 @@
 """The input of the analysis: everything that one run read from etcd and from the history."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Container, Iterator, Mapping, Sequence

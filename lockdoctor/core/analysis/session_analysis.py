@@ -1,7 +1,5 @@
 """Apply the session rules to the data of a run, and to what recent runs saw of the same leases."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple

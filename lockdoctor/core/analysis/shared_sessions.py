@@ -5,8 +5,6 @@ Remember that a program's source showed a holder's session to be shared.
 because etcd's history shows no other hold on its lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace

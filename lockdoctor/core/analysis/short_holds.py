@@ -10,8 +10,6 @@ are the keys with the same directory and recipe. For example, if /jobs/alice and
 held for 0.3s at a time, a 20s hold of /jobs/carol is suspect.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Find names that differ from another only in slashes, case, accents, punctuation or typos."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import defaultdict

@@ -5,8 +5,6 @@ Ordinary data has no lease either, so a lock-like name alone is not enough to re
 same reason, lockdoctor never deletes such a key unless a person confirms it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace

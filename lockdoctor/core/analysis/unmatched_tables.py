@@ -6,8 +6,6 @@ only if a scanned lock has a very similar name, or if the name is implausible fo
 empty, or contains a wildcard).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from lockdoctor.core.analysis.similar_names import NameIndex, are_similar, split_words

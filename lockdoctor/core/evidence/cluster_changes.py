@@ -5,8 +5,6 @@ Runs store ownership periods and disruptions, and each report derives the change
 Times are POSIX seconds.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import re

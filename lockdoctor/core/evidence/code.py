@@ -1,7 +1,5 @@
 """Evidence from a process's source code, joined with its goroutine stacks."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 

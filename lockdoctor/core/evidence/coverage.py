@@ -1,7 +1,5 @@
 """Coverage gaps: what a run could not read and why, and the step at which it ended."""
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """The base classes of all facts and evidence."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 
 from msgspec import Struct

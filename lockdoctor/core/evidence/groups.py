@@ -1,7 +1,5 @@
 """Evidence on groups of keys that are a problem only when taken together."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import brief_name, duration, safe
 

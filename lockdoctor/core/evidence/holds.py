@@ -1,7 +1,5 @@
 """Evidence on a hold: its age, its progress, and how it compares with previous holds."""
 
-from __future__ import annotations
-
 import enum
 
 import humanize

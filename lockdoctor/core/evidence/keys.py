@@ -1,7 +1,5 @@
 """Evidence on keys (their kind, and what shares their lease) and on leases without keys."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import (
     brief_name,

@@ -1,7 +1,5 @@
 """Leads from source code alone: the calls that can acquire a lock, or the lines that mention it."""
 
-from __future__ import annotations
-
 import enum
 from itertools import groupby
 

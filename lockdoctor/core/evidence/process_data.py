@@ -1,7 +1,5 @@
 """What a report contains about client processes and about etcd's own counters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

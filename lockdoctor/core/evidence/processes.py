@@ -1,7 +1,5 @@
 """Evidence from processes and from etcd's counters."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

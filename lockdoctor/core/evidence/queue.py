@@ -1,7 +1,5 @@
 """Evidence on a lock's queue: releases, handovers, waiters, and attempts that gave up."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Evidence on leases: kept alive or not, expired, missing, or not sampled."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.coverage import reason_text
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import at_most, count, duration, format_future_time, lower_bound

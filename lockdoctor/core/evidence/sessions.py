@@ -1,7 +1,5 @@
 """Evidence on session leaks: keyless leases that are kept alive."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import brief_name, count, duration
 

@@ -1,7 +1,5 @@
 """Evidence that a hold is stuck, regardless of the key's name and of keepalives."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import at_most, duration
 

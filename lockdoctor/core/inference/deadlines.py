@@ -8,8 +8,6 @@ Source: Renew and Remaining in etcd's server/lease/lessor.go, and LeaseTimeToLiv
 which truncates the remaining time toward zero. Verified on 3.4.23 and 3.5.1.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from itertools import takewhile

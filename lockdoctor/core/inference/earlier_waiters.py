@@ -6,8 +6,6 @@ an old revision. If the key is gone now, and the same holder still has the lock,
 acquired it. Only a sample of revisions is read, so the number of waiters found is a lower bound.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Decide how a hold ended. Reports, events and the history all use this one decision."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.queue import EndingDetail

@@ -1,7 +1,5 @@
 """Bound the age of a hold. etcd stores no times, so the bounds come from what runs observed."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

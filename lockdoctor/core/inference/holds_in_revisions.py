@@ -7,8 +7,6 @@ Lengths are in revisions, because etcd stores no times. Two revisions with known
 hold and one after it, bound its length in seconds.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from bisect import bisect_left, bisect_right

@@ -1,7 +1,5 @@
 """Detect etcd leader changes, which reset every lease's TTL and so look like renewals."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Iterable

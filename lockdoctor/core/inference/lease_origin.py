@@ -1,7 +1,5 @@
 """Decode from a lease ID which member granted the lease and when, and group sessions by origin."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from msgspec import Struct

@@ -11,8 +11,6 @@ has been renewed breaks that order.
 The result only lets a scan finish sooner. No verdict is based on it.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence

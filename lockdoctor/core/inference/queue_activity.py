@@ -1,7 +1,5 @@
 """Replay watch events to count the releases, give-ups and handovers in each lock's queue."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter, OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ The first such time is when a client that renews every third of the TTL must hav
 not, the next times are just before the lease's deadline, and just after it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

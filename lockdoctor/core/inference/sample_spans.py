@@ -1,7 +1,5 @@
 """Reduce a lease's samples for storage, keeping only those that add evidence."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
 from typing import NamedTuple

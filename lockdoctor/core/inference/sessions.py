@@ -6,8 +6,6 @@ even without a leak. Growth is therefore measured as the new keyless sessions mi
 ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import pairwise

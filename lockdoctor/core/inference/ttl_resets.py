@@ -18,8 +18,6 @@ Start at `build_trace`. `core/rules/orphaned_leases.py` decides what the renewal
 Source: Renew and Promote in etcd's server/lease/lessor.go. Verified on 3.4.23 and 3.5.1.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

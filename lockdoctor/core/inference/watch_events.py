@@ -1,7 +1,5 @@
 """The events that a watch on a prefix delivers."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from msgspec import Struct

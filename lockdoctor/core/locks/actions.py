@@ -1,7 +1,5 @@
 """The remediation actions that lockdoctor can take, and their possible outcomes."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """etcd's cluster alarms, which make it reject some or all writes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Apply a configured kind (from --kind or lockdoctor.toml) over the kind that a recipe gives."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Parse and format human-written durations, such as 90s, 5m, 1h30m or "5 min"."""
 
-from __future__ import annotations
-
 import math
 import re
 

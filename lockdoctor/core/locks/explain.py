@@ -1,7 +1,5 @@
 """Explain the kind of one key: which recipe matches it, and why the others do not."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 

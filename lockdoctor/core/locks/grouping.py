@@ -1,7 +1,5 @@
 """Group keys into locks, and work out each lock's holder and waiters from its recipe."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet

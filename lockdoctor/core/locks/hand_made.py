@@ -6,8 +6,6 @@ such as /my-lock/job1 is enough to report the key as a lock, but deleting the ke
 user's confirmation.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Find the live leases that the user may have meant by a mistyped or truncated lease ID."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Lease IDs, and the samples that LeaseTimeToLive requests produce."""
 
-from __future__ import annotations
-
 import enum
 import re
 import zlib

@@ -1,7 +1,5 @@
 """Locks as etcd stores them: their keys, holder, waiters, recipe and kind."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Mapping
 from typing import ClassVar, NamedTuple

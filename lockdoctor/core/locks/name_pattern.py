@@ -1,7 +1,5 @@
 """Patterns of lock names, such as /tenants/*/billing."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence

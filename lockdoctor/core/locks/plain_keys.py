@@ -4,8 +4,6 @@ Separate data from locks: plain keys, and the data of known products.
 A plain key has no lease, and its name matches nothing that a scan needs to analyze.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet

@@ -1,7 +1,5 @@
 """The policy: which limits, kinds and remediation settings apply under each prefix."""
 
-from __future__ import annotations
-
 import enum
 import math
 from functools import cached_property

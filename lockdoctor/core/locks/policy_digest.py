@@ -1,7 +1,5 @@
 """A stable fingerprint of a policy, so that only runs with the same policy are compared."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 

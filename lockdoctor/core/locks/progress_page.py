@@ -1,7 +1,5 @@
 """A sample of the web page on which a lock's holder reports its progress."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

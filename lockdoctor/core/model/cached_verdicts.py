@@ -1,7 +1,5 @@
 """The entries of the verdict cache, which lets a check skip locks that cannot have changed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The clusters in a shared history: their state, their findings, and what they have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

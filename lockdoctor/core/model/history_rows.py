@@ -1,7 +1,5 @@
 """The rows that `history show` and `history export` print. Field names are JSON keys."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from lockdoctor.core.evidence.queue import Ending

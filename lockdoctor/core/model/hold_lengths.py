@@ -1,7 +1,5 @@
 """The previous holds of a family of similarly named locks: their lengths, and how they ended."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, ValuesView

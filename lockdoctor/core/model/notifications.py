@@ -4,8 +4,6 @@ The record of what a job has sent to one destination, so that nothing is repeate
 All times are Unix timestamps on the wall clock, because several hosts may share a record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias
 

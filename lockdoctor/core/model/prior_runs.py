@@ -6,8 +6,6 @@ same boot, its times are converted through the steady clock. Setting the wall cl
 therefore cannot make a hold look older.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence

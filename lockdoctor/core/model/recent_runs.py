@@ -1,7 +1,5 @@
 """The evidence that a scan stores so that follow-up commands need not sample for as long again."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """What one run stores in the history."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The vocabulary of a diagnosis: verdict, severity, confidence and remedy."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from datetime import date

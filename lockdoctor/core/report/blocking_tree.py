@@ -1,7 +1,5 @@
 """The blocking tree: which locks are stuck because their holders wait for other locks."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The map of a whole cluster: one entry per product instance or other top-level directory."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ The places in --source to look at for one lock, or for the keyless leases.
 The list is only for display. It is no evidence, so it changes no status, and is never stored.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Sequence
 from typing import TypeAlias

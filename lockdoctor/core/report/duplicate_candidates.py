@@ -6,8 +6,6 @@ service may also write the same value, so equal values alone are not a finding. 
 must look like the name of a process, or one process must be seen to keep both leases alive.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from itertools import islice

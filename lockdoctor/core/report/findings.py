@@ -1,7 +1,5 @@
 """The entries of a report (locks, sessions and findings), and how they are sorted and counted."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

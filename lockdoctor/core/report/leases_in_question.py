@@ -1,7 +1,5 @@
 """The locks and leases of a report whose process a search should try to name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.core.locks.leases import LeaseId

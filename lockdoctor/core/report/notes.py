@@ -1,7 +1,5 @@
 """Notes on a run that are not findings. Their text is in output/messages/run_notes.py."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date

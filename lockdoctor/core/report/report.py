@@ -1,7 +1,5 @@
 """The result of one run: its verdicts, and what it could not read."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from functools import cached_property

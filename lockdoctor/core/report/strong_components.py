@@ -1,7 +1,5 @@
 """Find the strongly connected components of a directed graph, with Tarjan's algorithm."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Generic, TypeVar
 

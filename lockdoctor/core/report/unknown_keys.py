@@ -1,7 +1,5 @@
 """Group the keys that may or may not be locks, so that a report can summarize them."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The user's flags that a suggested command must repeat."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Find deadlocks, and adjust the verdicts on locks that block one another."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Apply the rules to one lock, in order of precedence."""
 
-from __future__ import annotations
-
 from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases, stuck_holds
 from lockdoctor.core.rules.lock_context import LockContext, StateRule

@@ -5,8 +5,6 @@ The rules are the same for a scanned lock and for a queue that was fetched from 
 prefixes, so that a script spares the same workers whichever prefixes it reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 

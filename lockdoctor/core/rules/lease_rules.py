@@ -1,7 +1,5 @@
 """The rules about leases: overdue, dangling, ghost, lost, late, long and shared ones."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 

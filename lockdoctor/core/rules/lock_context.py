@@ -1,7 +1,5 @@
 """The input of the lock rules: everything that one run knows about one lock."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
 from itertools import islice

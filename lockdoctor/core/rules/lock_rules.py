@@ -4,8 +4,6 @@ The rules for a single lock, except for leaks: eternal, stalled, blocked, health
 Each rule returns its verdict, or None if it does not apply. `diagnose` sets their order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from lockdoctor.core.evidence.fact import Evidence

@@ -14,8 +14,6 @@ Each rule returns None if it does not apply, and `diagnose` sets their order. Th
 `core/inference/ttl_resets.py`. For an orphaned lease that has no key, see `session_rules.py`.
 """
 
-from __future__ import annotations
-
 import math
 
 from msgspec.structs import replace

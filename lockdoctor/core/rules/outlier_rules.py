@@ -9,8 +9,6 @@ suppresses a warning only for a hold without waiters.
 The thresholds come from the simulation that docs/concepts/accuracy.md describes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from itertools import pairwise

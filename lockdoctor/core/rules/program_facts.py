@@ -5,8 +5,6 @@ Each fact concerns only the program that uses the lock, so that unrelated progra
 cluster cannot affect how the lock is reported.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

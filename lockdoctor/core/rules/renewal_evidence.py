@@ -1,7 +1,5 @@
 """Turn a lease's renewal trace into evidence, for the lock rules and the session rules."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import NamedTuple

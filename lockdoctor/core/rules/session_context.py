@@ -1,7 +1,5 @@
 """The input of the session rules: what a run knows about each keyless lease."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec import Struct

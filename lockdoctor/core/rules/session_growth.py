@@ -1,7 +1,5 @@
 """Measure the growth in keyless sessions: during a run, since a recent run, or over many runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 

@@ -1,7 +1,5 @@
 """The rules for keyless leases: sessions left open after a lock was released or given up."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType

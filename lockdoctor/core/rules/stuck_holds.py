@@ -12,8 +12,6 @@ are therefore marked with `has_few_keepalives`, and the write policy does not le
 them.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import WarnsAfter

@@ -1,7 +1,5 @@
 """Explain why a lock is undetermined, and what the user can do to get a verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from lockdoctor.core.evidence.keys import NoLease, QueueCut, UnknownRecipe

@@ -16,8 +16,6 @@ Time and memory are proportional to the number of keys.
 Source: waitDeletes in etcd's client/v3/concurrency/key.go.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import count

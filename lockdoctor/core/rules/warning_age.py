@@ -1,7 +1,5 @@
 """The age at which `check` and `serve` warn about a hold that blocks nobody."""
 
-from __future__ import annotations
-
 from lockdoctor.core.locks.policy import Thresholds
 
 SLACK_SHARE, MAX_SLACK_S = 0.05, 30.0

@@ -5,8 +5,6 @@ The request can affect which facts are gathered. For example, `describe_contende
 key's stall over its suspected leak, and `LeaseFacts` depends on the selected keys.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import NamedTuple
 

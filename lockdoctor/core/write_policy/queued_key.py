@@ -1,7 +1,5 @@
 """Gather the facts about one key in a lock's queue from a scan's report."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec import Struct

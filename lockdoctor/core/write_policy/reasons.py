@@ -1,7 +1,5 @@
 """The reasons for which the write policy refuses a target or leaves it alone."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from typing import ClassVar, NamedTuple

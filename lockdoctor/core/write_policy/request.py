@@ -1,7 +1,5 @@
 """Who asks for a write, how the targets are chosen, and which overrides are given."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -23,8 +23,6 @@ write.py chooses the action, and applies these rules to all selected keys of a l
 docs/reference/revoke.md is generated from the tables, and from the first paragraph of each rule.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable
 from typing import NamedTuple

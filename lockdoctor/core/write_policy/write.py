@@ -11,8 +11,6 @@ leak lacks an Unlock, so its key is deleted. A deadlock needs a Lock to fail, so
 docs/reference/revoke.md is generated from the table, and from the first paragraph of each row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Log in to etcd, renew auth tokens, and attach them to requests."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Log each call to etcd for --verbose, but no key, value, credential or server message."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

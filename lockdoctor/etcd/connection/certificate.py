@@ -5,8 +5,6 @@ Python's ssl module decodes only a peer's certificate, and etcd rejects an expir
 certificate with the same alert as any other. The layout is in RFC 5280, section 4.1.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from datetime import UTC, datetime

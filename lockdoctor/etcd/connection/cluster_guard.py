@@ -1,7 +1,5 @@
 """Check that every response in a run comes from the same cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from lockdoctor.errors import WrongClusterError

@@ -5,8 +5,6 @@ gRPC reports the same "failed to connect" for a closed port, a bad certificate a
 protocol. This module tells them apart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

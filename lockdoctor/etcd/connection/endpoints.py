@@ -1,7 +1,5 @@
 """Parse endpoints, and discover them through DNS SRV records."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

@@ -8,8 +8,6 @@ has the cluster ID, member ID, raft term and revision. Tested in
 tests/e2e/scenarios/test_least_role.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

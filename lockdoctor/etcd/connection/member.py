@@ -1,7 +1,5 @@
 """`Member`: the gRPC channel to one endpoint, with stubs for etcd's services."""
 
-from __future__ import annotations
-
 from typing import Any, TypeAlias
 
 import grpc

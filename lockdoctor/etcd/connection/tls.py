@@ -1,7 +1,5 @@
 """TLS settings: the CAs to trust, the client certificate, and how to verify servers."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from typing import TypeAlias

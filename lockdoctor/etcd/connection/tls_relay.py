@@ -1,7 +1,5 @@
 """A local TLS relay that implements --insecure-skip-tls-verify, which gRPC for Python lacks."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """Encode values for the history's columns, and decode them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Translate the history's SQLite statements for PostgreSQL."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 

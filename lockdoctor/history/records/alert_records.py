@@ -1,7 +1,5 @@
 """Store and load what each job has told each destination."""
 
-from __future__ import annotations
-
 from msgspec import DecodeError, json
 
 from lockdoctor.core.model.notifications import AlertRecord, StoredNotification, UpdateAlertRecord

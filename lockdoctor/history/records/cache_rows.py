@@ -1,7 +1,5 @@
 """Store and load cached verdicts, for later checks with the same prefixes and limits."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Find the holds that earlier runs saw and that have since ended, and bound their lengths."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import islice

@@ -1,7 +1,5 @@
 """Store and load the record of how long each lock family's holds lasted, and how they ended."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Store and load the cluster's lease lists, so that a run can tell which leases are new."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet

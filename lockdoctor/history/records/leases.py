@@ -5,8 +5,6 @@ A span (a row of the table `stretch`) stands for consecutive samples of one leas
 two of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Store and load ownership periods (leaders, registrations) and disruptions of etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import convert

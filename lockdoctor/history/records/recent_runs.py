@@ -1,7 +1,5 @@
 """Store and load what follow-up commands repeat: recent runs' facts, and who holds each lock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from json import dumps, loads
 

@@ -1,7 +1,5 @@
 """Run the queries that store one run, with the parameters that they all share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls that open a session, keepalive or lock, and the findings reported at them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

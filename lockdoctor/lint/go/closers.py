@@ -1,7 +1,5 @@
 """Finds the functions that close a session or lease that is stored in a field."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

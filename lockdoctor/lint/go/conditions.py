@@ -1,7 +1,5 @@
 """Tracks the conditions known on a path, such as `err == nil`, to rule out impossible branches."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Finds where Go contexts come from, and what ends them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Builds the control-flow graph of a Go function, in which each statement is a FlowStep."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Finds the places in a Go function where a line can be added or removed safely."""
 
-from __future__ import annotations
-
 import re
 
 from tree_sitter import Node

@@ -1,7 +1,5 @@
 """Hides the type parameters of methods (Go 1.27), which tree-sitter-go 0.25 cannot parse."""
 
-from __future__ import annotations
-
 import re
 
 _BEFORE_PARAMETERS = re.compile(rb"\nfunc ?\([^()]*\) ?[\w\x80-\xff]+(?=\[)")

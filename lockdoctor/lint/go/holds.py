@@ -1,7 +1,5 @@
 """Follows a lock from the call that acquires it, directly or through a helper, to each exit."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """What is known about calls into libraries, by import path and never by a variable's name."""
 
-from __future__ import annotations
-
 import re
 
 from tree_sitter import Node

@@ -1,7 +1,5 @@
 """The packages of a Go source tree, with lookup of imports and calls across them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Finds every acquisition of an etcd lock in a module, and the helpers that it goes through."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Writes the Go call that releases a lock."""
 
-from __future__ import annotations
-
 from tree_sitter import Node
 
 from lockdoctor.lint.go.holds import CriticalSection

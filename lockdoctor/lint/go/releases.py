@@ -1,7 +1,5 @@
 """Tells which functions and methods of a module release an etcd lock or close its session."""
 
-from __future__ import annotations
-
 import enum
 import re
 from difflib import SequenceMatcher

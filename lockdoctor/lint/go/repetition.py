@@ -1,7 +1,5 @@
 """Tells code that runs again and again from code that runs once, such as a registration."""
 
-from __future__ import annotations
-
 import re
 
 from tree_sitter import Node

@@ -1,7 +1,5 @@
 """Parses Go source with tree-sitter, and navigates the syntax tree."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 

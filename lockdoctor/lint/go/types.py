@@ -1,7 +1,5 @@
 """Finds the declared types of Go expressions, and the functions that calls invoke."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ The evaluation starts at etcd's Lock call and goes backward, through variables, 
 the parameters of the helpers in between. Whatever it cannot follow can be any text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache

@@ -1,7 +1,5 @@
 """What source code shows of a lock's name: constant parts, with unknown text between them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cached_property

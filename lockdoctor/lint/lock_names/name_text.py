@@ -1,7 +1,5 @@
 """The patterns of Go's string literals, and of the library functions that build names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, product

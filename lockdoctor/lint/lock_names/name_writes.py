@@ -1,7 +1,5 @@
 """Finds the expressions that Go code assigns to a variable or a field."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

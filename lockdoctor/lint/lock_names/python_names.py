@@ -1,7 +1,5 @@
 """The names that a Python expression can give a lock, as far as its own file shows."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

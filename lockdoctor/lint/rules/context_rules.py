@@ -1,7 +1,5 @@
 """Lint rules for Go contexts that end a session or a keepalive too early, or never."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

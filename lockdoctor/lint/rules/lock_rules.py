@@ -1,7 +1,5 @@
 """Lint rules for Go locks: unreleased locks, ignored errors, lost leases and nested names."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Lint rules for etcd3 and etcd3gw locks in Python code."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Lint rules for Go sessions that are never closed and leases that are never revoked."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

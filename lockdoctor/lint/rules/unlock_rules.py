@@ -1,7 +1,5 @@
 """Lint rules for how a Go lock ends: with a context that is done, or while it is still in use."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Build HTML from elements and text, escaping all text by default."""
 
-from __future__ import annotations
-
 import hashlib
 import html
 import re

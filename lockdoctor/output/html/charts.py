@@ -5,8 +5,6 @@ The drawings stretch to any width, so labels are HTML and strokes do not scale. 
 attributes, which the Content-Security-Policy of `serve` forbids.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The lock table of an HTML page: one row per family, which expands to one row per lock."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Render a report as HTML: its status, the lock table, and the findings with their
 `--html` writes these sections as one self-contained file, and `serve` embeds them in its pages.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence

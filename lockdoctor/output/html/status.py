@@ -1,7 +1,5 @@
 """The banner at the top of a page, which answers "is anything wrong?" at a glance."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from lockdoctor.core.evidence.holds import ReportedBefore

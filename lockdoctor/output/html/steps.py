@@ -1,7 +1,5 @@
 """Render a finding's next steps as HTML, with a copy button for each command."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

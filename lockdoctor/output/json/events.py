@@ -1,7 +1,5 @@
 """Convert the events of a continuous scan to JSON."""
 
-from __future__ import annotations
-
 from lockdoctor.core.analysis.live_events import LockEvent
 from lockdoctor.output.events import event_text
 from lockdoctor.output.json.values import (

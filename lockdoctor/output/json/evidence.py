@@ -1,7 +1,5 @@
 """Convert evidence and cluster changes to JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

@@ -4,8 +4,6 @@ Derive the JSON schemas for evidence from its classes and the descriptions in ev
 They are the reference for each kind of evidence, which `lockdoctor schema scan` prints.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 from functools import cache

@@ -1,7 +1,5 @@
 """Convert process data and etcd's counters to JSON, as report.schema.json describes."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.process_data import (
     CallSite,
     CounterChanges,

@@ -7,8 +7,6 @@ The document is pure ASCII. Keys appear both as escaped text and as exact base64
 as etcdctl prints them, and durations in seconds. null means unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import TextIO

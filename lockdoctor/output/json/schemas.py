@@ -11,8 +11,6 @@ The shorthand has these rules:
 - Everything else is plain JSON Schema.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Convert basic values, keys and leases to JSON, and write the documents of all commands."""
 
-from __future__ import annotations
-
 import base64
 import enum
 import json

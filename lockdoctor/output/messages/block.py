@@ -5,8 +5,6 @@ The terminal, the `revoke` prompt, emails and web pages all render the same bloc
 disagree. Its parts are computed lazily, because a report can have thousands of findings.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

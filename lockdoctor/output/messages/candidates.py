@@ -1,7 +1,5 @@
 """The lines for a holder that a search did not find: who it may be, and where the search looked."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from lockdoctor.core.evidence.coverage import Privilege, ProcessPart, SourcePart

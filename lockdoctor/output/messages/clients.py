@@ -1,7 +1,5 @@
 """The client processes in a report, and their names for the Holder and Code lines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 

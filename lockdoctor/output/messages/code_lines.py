@@ -1,7 +1,5 @@
 """The Code, Stack and Fix lines: where a lock or a session may leak, and the fix."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@ That tells the two diagnoses apart. A deadlocked job waits inside the code that 
 Beside a leak or a long job, only unrelated requests wait.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from heapq import nlargest

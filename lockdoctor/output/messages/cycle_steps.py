@@ -6,8 +6,6 @@ writes: a deadlock ends when a session's Lock fails, whereas a leak only lacks i
 step for each lock is a plain `revoke`, which asks the user which it is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 

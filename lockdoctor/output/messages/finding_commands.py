@@ -1,7 +1,5 @@
 """Choose the etcdctl and lockdoctor commands that inspect or resolve a finding."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct

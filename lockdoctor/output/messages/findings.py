@@ -1,7 +1,5 @@
 """The sentences that describe one finding: its headline and its context."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from itertools import islice

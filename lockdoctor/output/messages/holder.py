@@ -1,7 +1,5 @@
 """The Holder lines: which process is behind a finding."""
 
-from __future__ import annotations
-
 import ipaddress
 import math
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The note for a cluster that has many keyless leases, but no proven session leak."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from lockdoctor.core.formatting import count, duration

@@ -1,7 +1,5 @@
 """Choose the next steps for a whole report: how to act on its findings, or how to get a verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, islice, takewhile

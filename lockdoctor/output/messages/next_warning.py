@@ -1,7 +1,5 @@
 """Predict when `check` and `serve` will warn about a hold that is not a finding yet."""
 
-from __future__ import annotations
-
 import math
 
 from lockdoctor.core.evidence.holds import WarnsAfter

@@ -1,7 +1,5 @@
 """The --details lines on goroutine dumps and on etcd's own lease counters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from lockdoctor.core.evidence.process_data import (

@@ -1,7 +1,5 @@
 """Explain why a lock or a keyless lease has its verdict, as a clause for use in a sentence."""
 
-from __future__ import annotations
-
 import re
 
 from lockdoctor.core.evidence.fact import Evidence

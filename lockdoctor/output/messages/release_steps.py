@@ -1,7 +1,5 @@
 """Build a single `revoke` command that frees a group of locks, or asks about each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import NamedTuple

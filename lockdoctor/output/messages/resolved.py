@@ -4,8 +4,6 @@ The RESOLVED message for findings of earlier runs.
 It reports only what was observed, and never claims that the bug was fixed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from lockdoctor.core.formatting import brief_name, count, format_time, times

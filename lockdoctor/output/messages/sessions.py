@@ -1,7 +1,5 @@
 """The sessions behind several findings: what each holds and queues for, and their cycles."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ A lock's numbers are in its table row. The messages add only what the numbers me
 the same explanation share one. What --local or --source found is listed before the table.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 

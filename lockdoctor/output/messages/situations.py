@@ -1,7 +1,5 @@
 """Sort a finding by what its reader should do: its situation, and its evidence of a leak."""
 
-from __future__ import annotations
-
 import enum
 
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning

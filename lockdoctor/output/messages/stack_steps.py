@@ -5,8 +5,6 @@ lockdoctor runs none of them. It probes no port, `jcmd` changes the process, and
 can contain secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice, takewhile
 

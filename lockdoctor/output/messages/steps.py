@@ -5,8 +5,6 @@ A finding's own verdict determines its `Situation`, and `_STEPS` lists the steps
 Other findings are not considered, so a lock gets the same advice whatever else is in the cluster.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import re

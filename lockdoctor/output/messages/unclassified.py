@@ -4,8 +4,6 @@ List the leased keys of unknown kind.
 One of them may be the stuck lock that the user is looking for, and the user may not know its name.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import chain

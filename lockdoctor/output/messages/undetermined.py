@@ -1,7 +1,5 @@
 """Explain why locks, leases and keys could not be classified, and how to get a verdict."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

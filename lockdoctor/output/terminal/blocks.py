@@ -1,7 +1,5 @@
 """The labeled blocks under a table: messages, fields and next steps."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """Render the cluster map and the recent changes for a terminal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

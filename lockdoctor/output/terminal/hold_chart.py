@@ -1,7 +1,5 @@
 """Draw a bar chart that compares a lock's current hold with its previous holds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from lockdoctor.core.evidence.holds import EarlierHolds

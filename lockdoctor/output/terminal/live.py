@@ -1,7 +1,5 @@
 """The live view of a running scan: the lock table so far, cropped to the terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

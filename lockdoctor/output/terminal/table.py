@@ -1,7 +1,5 @@
 """Plain aligned tables, like kubectl's, and the lock table that every command shares."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Draw who waits for whom: deadlock cycles, and trees of blocked locks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from rich.console import RenderableType

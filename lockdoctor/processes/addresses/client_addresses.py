@@ -1,7 +1,5 @@
 """The sources behind --pcap and --etcd-log, which link leases to client addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

@@ -1,7 +1,5 @@
 """Finds the clients that wrote keys with a lease, in etcd's debug log."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

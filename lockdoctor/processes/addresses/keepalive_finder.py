@@ -1,7 +1,5 @@
 """Finds etcd keepalive requests in packets, even if the capture starts mid-connection."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator

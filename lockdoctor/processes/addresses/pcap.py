@@ -1,7 +1,5 @@
 """Reads packets from a pcap or pcapng capture, in a file or a live pipe."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Finds the clients of a cluster among the TCP connections of a host and its containers."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence

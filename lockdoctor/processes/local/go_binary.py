@@ -1,7 +1,5 @@
 """Reads the file that a Go program was loaded from: whether it is Go, and what it contains."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import re

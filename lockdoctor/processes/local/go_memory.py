@@ -6,8 +6,6 @@ map value points to a live keepAlive. It needs no symbols and nothing of Go's he
 client walks the map twice a second, so it is always in RAM. Only lease IDs leave this module.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Tell whether a local process that an earlier run found has exited."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

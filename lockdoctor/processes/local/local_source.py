@@ -1,7 +1,5 @@
 """The source behind --pid and --local: finds which local processes keep which leases alive."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

@@ -1,7 +1,5 @@
 """Find where a local process writes its log, from its file descriptors. No log is opened."""
 
-from __future__ import annotations
-
 import contextlib
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the heap of a running process. It is opened read-only, and the process never stops."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

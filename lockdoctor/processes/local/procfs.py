@@ -1,7 +1,5 @@
 """Identifies local processes and their TCP connections through Linux's /proc."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import os

@@ -6,8 +6,6 @@ holder's key, and a forked child, so a match never proves a holder. Only lease I
 module.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ A reply is there as it came off the wire, after TLS, until its buffer is used ag
 as objects. Finding one proves nothing yet: see `reply_watch`.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator, Mapping

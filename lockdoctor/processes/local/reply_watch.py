@@ -6,8 +6,6 @@ reply to a grant has the same bytes. So a reply counts only if it *appears* afte
 Only lease IDs leave this module.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ Any other argument may be a secret. So where it is unclear whether a word is the
 of an option, there is no answer.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import PurePosixPath

@@ -1,7 +1,5 @@
 """Finds many 64-bit words in a heap in one pass, at C speed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

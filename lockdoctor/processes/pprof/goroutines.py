@@ -1,7 +1,5 @@
 """Counts a Go process's etcd sessions, keepalives and lock waiters from its goroutine stacks."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping

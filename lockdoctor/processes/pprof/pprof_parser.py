@@ -6,8 +6,6 @@ whatever precedes that is ignored. Sources: writeRuntimeProfile in Go's runtime/
 goroutineheader and printArgs in runtime/traceback.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

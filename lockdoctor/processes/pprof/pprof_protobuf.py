@@ -1,7 +1,5 @@
 """Reads the stacks of a goroutine profile in pprof's binary format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The sources behind --pprof and --pprof-file, which read goroutine dumps of Go processes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Compares etcd's lease counters between the start and the end of a scan."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from lockdoctor.core.evidence.process_data import (

@@ -7,8 +7,6 @@ Close. The metrics never fail a check: without them, such a hold's ending is unk
 Source: revokeExpiredLeases in etcd's server/etcdserver/server.go, which runs only on the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

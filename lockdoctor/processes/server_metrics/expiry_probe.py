@@ -4,8 +4,6 @@ Find out whether checks can read the leader's count of expired leases, and if no
 Without that count, a check cannot tell a session that was closed from one that expired.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import ssl

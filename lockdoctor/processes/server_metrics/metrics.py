@@ -1,7 +1,5 @@
 """Scrapes the lease counters of etcd's members from their Prometheus endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

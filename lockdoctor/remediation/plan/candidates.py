@@ -1,7 +1,5 @@
 """The keys and leases that a command selects, with the facts that the write policy needs."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container
 

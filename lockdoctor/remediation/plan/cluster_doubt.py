@@ -5,8 +5,6 @@ For example, a staging config with `max_hold = "1m"` must not justify freeing a 
 may be held for an hour.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Check, just before each write, whether a target has changed since the plan was made."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 

@@ -5,8 +5,6 @@ The intent is on disk before the request is sent to etcd. An action without an o
 not have happened. Its result is UNKNOWN, and code must not assume either case.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import NewType, Protocol, TypeAlias

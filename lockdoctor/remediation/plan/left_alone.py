@@ -1,7 +1,5 @@
 """Describe a finding that a command leaves alone, and how another command could select it."""
 
-from __future__ import annotations
-
 from lockdoctor.core.write_policy.reasons import RefusalReason
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.core.write_policy.rules import Outcome, decide, has_finding

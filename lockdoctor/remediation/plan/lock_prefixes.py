@@ -1,7 +1,5 @@
 """Find the locks that were scanned only because their names begin with another lock's name."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from lockdoctor.core.locks.policy import ConfigTable, Scope

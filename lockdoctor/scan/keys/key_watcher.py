@@ -1,7 +1,5 @@
 """Watch the keys of one prefix while a scan samples their leases."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable

@@ -1,7 +1,5 @@
 """Follow a lock's holder to the locks that it waits for, which might form a deadlock."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 

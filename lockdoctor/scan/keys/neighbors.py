@@ -1,7 +1,5 @@
 """Read the sibling keys that reveal what a named key is, and whether it may be waiting."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 

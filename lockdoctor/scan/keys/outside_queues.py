@@ -6,8 +6,6 @@ only /pay/ must not free the worker's lock, any more than a run that reads both 
 such a wait counts is decided in core/rules/holder_waits.py.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Track holders that wait for other locks, until each wait ends or has lasted long enough."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from lockdoctor.core.locks.locks import LockKey

@@ -1,7 +1,5 @@
 """Count the keys near a prefix, to tell the user if they may have scanned the wrong one."""
 
-from __future__ import annotations
-
 import contextlib
 
 from msgspec.structs import replace

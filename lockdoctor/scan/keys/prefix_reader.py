@@ -1,7 +1,5 @@
 """Read the keys of one prefix at both ends of a scan, and watch them in between."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import filterfalse

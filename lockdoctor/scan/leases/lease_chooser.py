@@ -1,7 +1,5 @@
 """Choose which leases a run samples, and for how many renewals, as the keys come and go."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, filterfalse, islice

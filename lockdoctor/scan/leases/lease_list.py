@@ -1,7 +1,5 @@
 """Track how the cluster's lease list changes during a scan."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 

@@ -9,8 +9,6 @@ screen (the *charted* leases).
 `--verbose` logs each decision, and once a second what the scan is still waiting for.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Choose the holders to sample after a lock has changed hands."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """How `watch` and `serve` keep sampling leases that are already decided."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from lockdoctor.core.inference.sample_schedule import keep_alive_period_s

@@ -1,7 +1,5 @@
 """The priority queue of scheduled lease samples."""
 
-from __future__ import annotations
-
 import heapq
 
 from lockdoctor.core.locks.leases import LeaseId

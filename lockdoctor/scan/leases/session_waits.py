@@ -1,7 +1,5 @@
 """Which keyless leases a single scan waits for, to prove a session leak or rule it out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 

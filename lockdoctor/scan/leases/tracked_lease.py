@@ -1,7 +1,5 @@
 """The sampler's state for one lease."""
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Sequence

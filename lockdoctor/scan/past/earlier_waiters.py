@@ -1,7 +1,5 @@
 """Read old revisions to find waiters that gave up before the run began."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 

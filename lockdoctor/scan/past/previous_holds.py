@@ -1,7 +1,5 @@
 """Read old revisions to find the previous holds of contended locks, and previous leaders."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Follows the parts of a lock's name from its strings to the functions that acquire the lock."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence

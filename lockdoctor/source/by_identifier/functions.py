@@ -1,7 +1,5 @@
 """The calls and functions of a syntax tree."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from typing import NamedTuple

@@ -5,8 +5,6 @@ tree-sitter's grammars are native code. No timeout or signal handler of ours run
 does, and a segmentation fault in one ends the whole process.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import logging

@@ -8,8 +8,6 @@ identifier ends in `identifier`.
 The tables load without the `lint` extra. A grammar is imported when its first file is parsed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Decides whether a call acquires a lock, and which of the project's functions do that for it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cache

@@ -1,7 +1,5 @@
 """Has a child process parse --source, and collects what it finds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds strings, uses and definitions in a program's files, and parses only those that have one."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

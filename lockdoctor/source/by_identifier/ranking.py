@@ -1,7 +1,5 @@
 """Ranks the functions that a lock's name reaches, and turns them into places of a `Code` list."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

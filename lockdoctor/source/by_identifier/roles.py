@@ -1,7 +1,5 @@
 """Tells a function that holds a lock for its own work from those that acquire or release it."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from lockdoctor.source.by_identifier.functions import CACHE_SIZE, Function, find_function

@@ -1,7 +1,5 @@
 """The identifier search's entry point: loads each language's files once, and follows many names."""
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the parts of a lock's name that a string literal spells."""
 
-from __future__ import annotations
-
 import re
 
 MAX_NAME_BYTES = 256

@@ -1,7 +1,5 @@
 """Source files and the nodes of their syntax trees, which look the same in every language."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The search's one walk: from a value up to the end of its statement, to see what gets it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache

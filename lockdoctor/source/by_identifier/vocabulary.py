@@ -1,7 +1,5 @@
 """What the words in an identifier say about locks."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

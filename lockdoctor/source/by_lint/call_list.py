@@ -1,7 +1,5 @@
 """Turns what lint and a process show about a lock or a session leak into a list of places."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Describes the calls that acquire a lock outside any helper: their names, and how they leak."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Use lint's analysis of --source to find the calls behind suspected lock and session leaks."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

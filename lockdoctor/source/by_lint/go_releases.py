@@ -1,7 +1,5 @@
 """Says how a Go function releases its lock, from the paths that lint has followed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Finds the code behind a finding from the source alone: a lock's name selects the
 Nothing here shows that the holder runs this source, or which path it took, so the result is a lead.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from functools import lru_cache

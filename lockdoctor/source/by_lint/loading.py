@@ -1,7 +1,5 @@
 """Reads and lints the directory of --source. This module loads without the `lint` extra."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Matches a running program to its source: which files it was built from, and where a stack is."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the inspected process that keeps a lease alive, and its part of the source."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.code import CodeDoubt

@@ -1,7 +1,5 @@
 """Where source creates sessions and acquires locks, for matching to a lock and its process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Builds the session map: for each call that creates a session, what its function does with it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

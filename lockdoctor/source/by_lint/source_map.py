@@ -1,7 +1,5 @@
 """Analyzes the directory of --source: where it creates sessions, and where it acquires locks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

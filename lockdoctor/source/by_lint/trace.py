@@ -5,8 +5,6 @@ The source shows which functions can leak a session, and the stack which of them
 A call is named only if no healthy use of any session in the program could look the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property

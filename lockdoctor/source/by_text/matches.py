@@ -1,7 +1,5 @@
 """Turns the results of a text search into places. None quotes its line, which may have a secret."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice

@@ -4,8 +4,6 @@ Searches the text files of --source for the names of locks, in any language and 
 Nothing here shows that a line acquires the lock, so a result is only a mention.
 """
 
-from __future__ import annotations
-
 import bisect
 import os
 import re

@@ -1,7 +1,5 @@
 """Guesses what a statement does with a string or a constant, in any language, from its text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Leak a lock with each real client library, find and free it, and compare with th
 Needs Linux, Go, etcdctl, Node, a JDK and Maven, and the permission to read its services' memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import re

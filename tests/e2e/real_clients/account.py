@@ -1,7 +1,5 @@
 """An unprivileged account that has installed lockdoctor in its home directory, as pipx does."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

@@ -1,7 +1,5 @@
 """The rows of the table: each client library, and the service that uses it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

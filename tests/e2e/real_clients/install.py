@@ -1,7 +1,5 @@
 """Installs each client library from its registry, cached by a hash of the files that pin it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -6,8 +6,6 @@ role is read-only. They type one `scan`, and after that only paste: `revoke`, `i
 and each command in the mail. The needs are those of `python -m tests.e2e.real_clients`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

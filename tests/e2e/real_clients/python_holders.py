@@ -4,8 +4,6 @@ Check that --local names the process behind the locks of tooz, etcd3gw and pytho
 The layout of CPython's objects changes between versions, so give it the oldest and the newest.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import re

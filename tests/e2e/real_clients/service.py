@@ -11,8 +11,6 @@ requests of the form `TENANT ITEMS`, one on each line, and answers:
   process is the holder.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -4,8 +4,6 @@ Plays one row of the table: a healthy service, then a leak, and a person who fre
 What every client is promised is asserted here. What differs between clients becomes a cell.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor

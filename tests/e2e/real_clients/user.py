@@ -1,7 +1,5 @@
 """A person who runs lockdoctor, in real time: a skipped clock makes every lease look kept alive."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -4,8 +4,6 @@ Run and interrupt each read-only command against old and new etcd releases and t
 Before that, scan repeatedly on a terminal with the default flags, beside writers.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """Invariants for each run of a command, and for the servers that it read from."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

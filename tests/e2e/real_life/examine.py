@@ -1,7 +1,5 @@
 """Run many commands concurrently against one scene, and collect their faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

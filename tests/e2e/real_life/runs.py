@@ -1,7 +1,5 @@
 """Run the installed lockdoctor on a terminal, and optionally interrupt it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

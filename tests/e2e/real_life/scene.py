@@ -1,7 +1,5 @@
 """A busy etcd: clients write, acquire locks and wait for them, and one lock is leaked."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterator

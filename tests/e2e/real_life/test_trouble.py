@@ -1,7 +1,5 @@
 """A scan on a terminal while etcd hangs and restarts."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fixtures for third-party lock clients that run against the test etcd."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Remediation against a real etcd, with hooks before and after each write.
 Run as a program, it executes a saved plan and sends itself SIGKILL at the chosen step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Commands against an etcd with a NOSPACE or CORRUPT alarm."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

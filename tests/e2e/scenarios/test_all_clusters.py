@@ -1,7 +1,5 @@
 """`lockdoctor check --all-clusters` when some clusters do not respond."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

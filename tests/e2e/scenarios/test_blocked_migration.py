@@ -1,7 +1,5 @@
 """A check keeps to its timeout while another program keeps it from migrating the history."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """`lockdoctor check` on leaked and healthy locks, and with a broken history."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """`lockdoctor check` across etcd restarts, leader changes, restores and hangs."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

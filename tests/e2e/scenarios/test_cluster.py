@@ -1,7 +1,5 @@
 """A scan of a three-member cluster whose leader is killed."""
 
-from __future__ import annotations
-
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A continuous scan of a real etcd that goes down and is compacted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Deadlocks and wait chains between real Go lock clients."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Sequence

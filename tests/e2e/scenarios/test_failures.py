@@ -1,7 +1,5 @@
 """Connection, authentication and usage errors: one line on stderr, and the exit status."""
 
-from __future__ import annotations
-
 import http.server
 import subprocess
 import threading

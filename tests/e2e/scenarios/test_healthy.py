@@ -1,7 +1,5 @@
 """Well-behaved lock clients never produce a finding."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack
 

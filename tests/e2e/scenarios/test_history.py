@@ -1,7 +1,5 @@
 """Scans that share a history."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Lock names with terminal escape sequences, markup or invalid UTF-8."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

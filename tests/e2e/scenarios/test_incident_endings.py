@@ -1,7 +1,5 @@
 """A person who only pastes printed steps ends an incident of a real Go service, with no restart."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """`init` on a real etcd: what it writes takes effect, and its cron line works as printed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Root frees a leak and follows the printed steps. The existing cron line mails the next one."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

@@ -1,7 +1,5 @@
 """What `init` makes of a week of holds and a person's answers, and what `revoke` then does."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """A client certificate in the config is either cron's login, or only what TLS requires."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

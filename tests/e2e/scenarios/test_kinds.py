@@ -1,7 +1,5 @@
 """Verdicts and remediation for keys that are not plain locks: registrations and elections."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

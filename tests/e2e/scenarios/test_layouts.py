@@ -1,7 +1,5 @@
 """Long-lived keys of well-known products are not reported as leaks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Leaks by real Go lock clients are reported, and resolve once the client stops."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.commands.scan import scan

@@ -4,8 +4,6 @@ Two leaks, a long job and a leader look the same in etcd. The printed steps must
 The user types one `scan`. After that they only paste steps, read logs and answer questions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

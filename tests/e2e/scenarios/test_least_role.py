@@ -5,8 +5,6 @@ A proxy restricts Status and MemberList to root, as etcd 3.4.42 to 3.4.45, 3.5.2
 3.6.0 to 3.6.11 do. `.ci/run all_etcds` also runs these tests against real releases.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A holder that is paused until its lease expires, against a real etcd."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

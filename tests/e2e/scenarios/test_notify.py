@@ -1,7 +1,5 @@
 """`check --notify` sends one notification per change, even from processes sharing a history."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

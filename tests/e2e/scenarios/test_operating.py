@@ -1,7 +1,5 @@
 """The shipped crontab, systemd unit and alert rules, run against a real leak."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Locks held by etcdctl and python-etcd3, and keys written by hand."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """An etcd that cannot expire leases, because its token provider cannot act as root."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Real Patroni and PostgreSQL: a switchover, a leader lost while paused, and an etcd restore."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """An upgrade in the middle of an incident, with and without a migration of the history."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

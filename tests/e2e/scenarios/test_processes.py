@@ -1,7 +1,5 @@
 """Tracing a leak to its process, using the goroutine profiles of Go clients and etcd's metrics."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

@@ -1,7 +1,5 @@
 """Built-in and custom recipes, and `show --explain-kind`, against a real etcd."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Three replicas of a real Go service have one session each, and wait for each other's locks."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

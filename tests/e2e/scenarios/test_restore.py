@@ -1,7 +1,5 @@
 """`lockdoctor journal restore` against a real etcd."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

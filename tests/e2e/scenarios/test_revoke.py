@@ -1,7 +1,5 @@
 """`lockdoctor revoke` against real Go lock clients."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import subprocess

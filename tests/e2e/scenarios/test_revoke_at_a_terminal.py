@@ -1,7 +1,5 @@
 """The confirmation prompt of `lockdoctor revoke`, and Ctrl-C during a remediation."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """Races, crashes and failures at each step of a remediation, against a real etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

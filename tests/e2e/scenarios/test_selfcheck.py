@@ -1,7 +1,5 @@
 """`lockdoctor selfcheck` against real servers, including the role that it suggests."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

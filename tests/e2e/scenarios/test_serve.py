@@ -1,7 +1,5 @@
 """`lockdoctor serve` as a subprocess, with a real etcd and real signals."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

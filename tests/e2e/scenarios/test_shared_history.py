@@ -1,7 +1,5 @@
 """Checks on several hosts that share a PostgreSQL history, while checks and the database crash."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

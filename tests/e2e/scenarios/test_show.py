@@ -1,7 +1,5 @@
 """`lockdoctor show` on a lock that a Go client has leaked."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

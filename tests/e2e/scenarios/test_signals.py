@@ -1,7 +1,5 @@
 """Signals and a lost terminal at each step: the outcome is journaled, and the status is 130."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Many consecutive checks: healthy clients produce no finding, and a session leak does."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

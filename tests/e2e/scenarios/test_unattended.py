@@ -1,7 +1,5 @@
 """`lockdoctor check --treat` on real leaks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Undoing a quarantine of many keys after SIGKILL between two writes, against a real etcd."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`lockdoctor watch` on a real terminal and in a pipe, with a real etcd and real clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The endpoint switches to another cluster during a command, and lockdoctor must notice."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

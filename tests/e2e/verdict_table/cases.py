@@ -1,7 +1,5 @@
 """How each row of expected.txt is set up. The programs are in tests/support/clients/workloads."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs a Go program against a real etcd, and lockdoctor's commands against both."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -6,8 +6,6 @@ server imports lockdoctor and forks for each command. The child parses its argum
 its config and prints its report as the installed program does.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gc

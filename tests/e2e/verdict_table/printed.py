@@ -1,7 +1,5 @@
 """Reads a report as its user would: the STATUS column, the next steps, and what to paste."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Incidents as sequences: a scan, then a release, a restart or a second leak, then
 Each step that a screen suggests is run as it was printed, against a real Go program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -4,8 +4,6 @@ The verdict table's programs under `serve`, killed and started again.
 A restart is no incident: it must raise no alert of its own, in `serve` or in a later `check`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

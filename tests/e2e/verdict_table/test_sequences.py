@@ -5,8 +5,6 @@ Every statement that `show`, `scan` and `revoke --dry-run` make about the holder
 what etcd and the operating system say.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

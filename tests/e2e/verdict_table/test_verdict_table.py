@@ -5,8 +5,6 @@ A change that removes false alarms must not hide leaks, and the reverse. The cas
 keepalives, so a dozen run at once, and the tests only compare their results.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -5,8 +5,6 @@ A neighbor changes no status and no advice, a setting hides no fact, and what a 
 safe to paste. The programs mostly wait for keepalives, so the tests only compare their results.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial

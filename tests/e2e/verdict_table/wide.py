@@ -1,7 +1,5 @@
 """Runs the table's programs as users have them: together, from cron, and with a config."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time

@@ -1,7 +1,5 @@
 """What `check` prints for a monitoring system."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from contextlib import redirect_stdout

@@ -1,7 +1,5 @@
 """The screens of scan, list and show for simulated incidents, analyzed by the real rules."""
 
-from __future__ import annotations
-
 import itertools
 import tempfile
 from collections.abc import Callable

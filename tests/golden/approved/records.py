@@ -1,7 +1,5 @@
 """The output of `history`, `journal` and `selfcheck`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

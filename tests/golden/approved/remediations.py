@@ -1,7 +1,5 @@
 """The output of `revoke`, `revoke --undo` and `journal restore`."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterable
 from functools import partial

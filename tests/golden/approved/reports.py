@@ -1,7 +1,5 @@
 """The output of `scan`, `show` and `explain`, and of `check` as a table."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from functools import partial

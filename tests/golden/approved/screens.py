@@ -1,7 +1,5 @@
 """The `watch` screen at different terminal sizes, and its events as lines."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from functools import partial, reduce

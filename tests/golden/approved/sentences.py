@@ -1,7 +1,5 @@
 """One message of each kind: evidence, headlines, refusals, reasons and suggested commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from lockdoctor.core.locks.locks import LockId

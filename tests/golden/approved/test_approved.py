@@ -1,7 +1,5 @@
 """Compare rendered output with its golden file. `--update` rewrites the files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

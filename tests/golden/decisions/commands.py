@@ -1,7 +1,5 @@
 """The config, the history and the arguments with which a command runs in a scene."""
 
-from __future__ import annotations
-
 import functools
 import re
 import tempfile

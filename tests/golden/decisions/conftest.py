@@ -1,7 +1,5 @@
 """Fixtures for the tests that run commands in scenes."""
 
-from __future__ import annotations
-
 import functools
 
 import pytest

@@ -1,7 +1,5 @@
 """Each kind of key and status that `revoke` can meet. A scene's docstring heads its record."""
 
-from __future__ import annotations
-
 import itertools
 import string
 import uuid

@@ -1,7 +1,5 @@
 """Scenes in which one command runs again and again, with default quotas, and clients react."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.golden.decisions.scenes import LOCKS, Scene, scene

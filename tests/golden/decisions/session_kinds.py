@@ -1,7 +1,5 @@
 """One scene for each kind of session, in which a script may end the session or only free a lock."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.golden.decisions.scenes import (

@@ -11,8 +11,6 @@ A line gives a command, who runs it, and the result:
     nothing     The command did not select or list anything.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from functools import partial

@@ -8,8 +8,6 @@ spared in the first scene alone, it must also spare beside the neighbor.
 Each seed always draws the same case. To try others, raise the end of SEEDS.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import re

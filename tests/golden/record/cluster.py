@@ -1,7 +1,5 @@
 """The fake cluster that commands are recorded against, with one example of each common state."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A fake Connection for recorded commands. Every endpoint but one leads to the fake cluster."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

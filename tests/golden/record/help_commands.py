@@ -1,7 +1,5 @@
 """Recorded commands that need no etcd, and error messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.golden.record.connection import AWAY

@@ -5,8 +5,6 @@ Replaces everything in the output that varies between hosts or runs: the clock, 
 versions.
 """
 
-from __future__ import annotations
-
 import errno
 import importlib.metadata
 import itertools

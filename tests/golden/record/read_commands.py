@@ -1,7 +1,5 @@
 """Recorded read-only commands, and the history that they store."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

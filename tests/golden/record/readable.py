@@ -1,7 +1,5 @@
 """Format JSON, HTML and SQLite files so that their diffs are readable."""
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

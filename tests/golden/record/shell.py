@@ -1,7 +1,5 @@
 """Run command lines as a user does, and collect their output for golden files."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import sys

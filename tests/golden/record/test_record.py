@@ -1,7 +1,5 @@
 """Every command's output and files, compared with the recording. `--update` rewrites it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fetch pages from `lockdoctor serve` at a fixed time, then stop it."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Recorded commands that write to etcd, and the files that they create."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import AsyncIterator
 from functools import partial

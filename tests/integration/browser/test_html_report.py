@@ -1,7 +1,5 @@
 """The HTML report, as a browser renders it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

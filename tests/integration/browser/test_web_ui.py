@@ -1,7 +1,5 @@
 """The web UI and its live updates, in a browser."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from urllib.parse import quote

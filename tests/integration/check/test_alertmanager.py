@@ -1,7 +1,5 @@
 """Notifications sent to a real Alertmanager."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

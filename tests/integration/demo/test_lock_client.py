@@ -1,7 +1,5 @@
 """The demo's lock client against a real etcd."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import closing

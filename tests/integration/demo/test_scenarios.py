@@ -1,7 +1,5 @@
 """The keys and leases that the demo's scenarios create in a real etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial

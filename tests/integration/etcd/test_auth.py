@@ -1,7 +1,5 @@
 """Authentication, token expiry, and roles with limited permissions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """`--verbose` logs one line per etcd call and never logs a secret."""
 
-from __future__ import annotations
-
 import base64
 import logging
 import os

@@ -1,8 +1,6 @@
 """Contract tests for Cluster, run against both the fake cluster and a real etcd."""
 
 # The write methods are documented on Writer.
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager

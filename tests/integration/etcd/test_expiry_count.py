@@ -1,7 +1,5 @@
 """`check` tells a closed session from a crash by the leader's count of expired leases."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Decoding the lease IDs that a real member grants."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Finding, starting and stopping a local etcd server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Network behavior of the connection: proxy variables and keepalive pings."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """Errors for servers that are not etcd: kine, another gRPC server, a web server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

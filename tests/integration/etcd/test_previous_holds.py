@@ -1,7 +1,5 @@
 """Previous holds read from a real etcd's old revisions, checked against a random queue."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Reading keys in pages at a single revision."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The replay of a real etcd's history is whole, or there is none."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.etcd import replay

@@ -1,7 +1,5 @@
 """The demo's temporary etcd cleans up after itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

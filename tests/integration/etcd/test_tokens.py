@@ -1,7 +1,5 @@
 """Authentication with a supplied JWT, issued by etcd or signed externally."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

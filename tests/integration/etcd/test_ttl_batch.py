@@ -1,7 +1,5 @@
 """Lease lookups over a real gRPC connection, also to members that hang or fail."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

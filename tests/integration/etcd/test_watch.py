@@ -1,7 +1,5 @@
 """Watches across restarts, failovers, compaction and cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator

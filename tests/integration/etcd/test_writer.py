@@ -1,7 +1,5 @@
 """Contract tests for KeyWriter, run against both the fake writer and a real etcd."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """Writes that get no response are reported as unclear and are never retried."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

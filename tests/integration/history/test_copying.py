@@ -1,7 +1,5 @@
 """Copying a history between SQLite and PostgreSQL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

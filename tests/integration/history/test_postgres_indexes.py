@@ -1,7 +1,5 @@
 """The queries of a check use indexes on a large PostgreSQL history."""
 
-from __future__ import annotations
-
 import re
 
 from lockdoctor.core.locks.leases import LeaseId

@@ -1,7 +1,5 @@
 """A PostgreSQL history shared by many hosts: concurrency, roles, outages and addresses."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import threading

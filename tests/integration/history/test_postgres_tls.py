@@ -1,7 +1,5 @@
 """A PostgreSQL history over TLS in common deployments."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

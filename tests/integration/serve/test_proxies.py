@@ -1,7 +1,5 @@
 """The web UI behind real reverse proxies, using the documented configuration files."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

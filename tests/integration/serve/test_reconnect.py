@@ -1,7 +1,5 @@
 """The scan of `serve` reports new leaks after its credentials or etcd's addresses change."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Loads the Prometheus alert rules, and evaluates them with promtool."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

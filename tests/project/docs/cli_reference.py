@@ -1,7 +1,5 @@
 """Generates docs/reference/cli.md from the pages of `lockdoctor man`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

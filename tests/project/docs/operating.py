@@ -1,7 +1,5 @@
 """Readers for the example deployment files in deploy and docs/operating."""
 
-from __future__ import annotations
-
 import configparser
 import json
 from collections.abc import Iterator

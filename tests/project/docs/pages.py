@@ -1,7 +1,5 @@
 """Extracts commands, links and headings from the Markdown documentation."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

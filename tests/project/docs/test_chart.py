@@ -1,7 +1,5 @@
 """The Helm chart and the Containerfile under deploy/."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

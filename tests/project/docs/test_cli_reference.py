@@ -1,7 +1,5 @@
 """Checks docs/reference/cli.md against the help text. Regenerate it with `pytest FILE --update`."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.cli.main import build_root_command

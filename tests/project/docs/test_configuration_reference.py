@@ -1,7 +1,5 @@
 """configuration.md lists each key of lockdoctor.toml in exactly the tables that take it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The dashboard queries and alert rules, in a real Prometheus that scrapes `serve`."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Every error message is a full sentence and says what to do."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs every runnable example in the documentation against a leaked lock."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

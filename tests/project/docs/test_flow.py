@@ -1,7 +1,5 @@
 """The tutorial's commands, run against its Go program, find the leak and confirm the fix."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

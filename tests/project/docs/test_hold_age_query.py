@@ -1,7 +1,5 @@
 """The documented PromQL query dates a key by its create revision."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.project.docs.alerts import Sample, run_promtool

@@ -1,7 +1,5 @@
 """The pre-commit hook and the GitHub action for `lockdoctor lint`."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

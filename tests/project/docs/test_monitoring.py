@@ -1,7 +1,5 @@
 """The alert rules and the dashboard query only metrics that lockdoctor exports."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Commands in README.md and docs/*.md parse, and links resolve."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Checks revoke.md against the write policy. Regenerate it with `pytest FILE --upd
 Each rule's example is written in the page itself, and --update keeps it.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import uuid

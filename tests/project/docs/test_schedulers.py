@@ -1,7 +1,5 @@
 """The example files that schedule `lockdoctor check`: cron, systemd, Kubernetes, Nagios, Icinga."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

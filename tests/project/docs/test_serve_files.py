@@ -1,7 +1,5 @@
 """The example files that run `lockdoctor serve` and scrape its metrics."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The docs index is complete, and the English and Chinese READMEs match."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

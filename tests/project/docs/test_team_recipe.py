@@ -1,7 +1,5 @@
 """With the manual's cron lines for teams, only the cluster's owner hears of a session leak."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

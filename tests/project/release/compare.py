@@ -7,8 +7,6 @@ upgrades will notice. Each difference is a bug, or a line in the changelog. Only
 which, so differences do not fail the run, with one exception: no script may start to delete more.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import contextlib

@@ -1,7 +1,5 @@
 """What a command found and how it exited, without what varies from run to run, such as wording."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Clusters in which a changed rule could let a script delete more, or lose a finding."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The first run of this version migrates the history of any earlier release, or changes nothing."""
 
-from __future__ import annotations
-
 import signal
 import sqlite3
 import subprocess

@@ -1,7 +1,5 @@
 """What counts as a difference between two releases."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The bootstrap of the single-file build, tested with a stub in place of lockdoctor."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """This version reads the files that users stored with every earlier release."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

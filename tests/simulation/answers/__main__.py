@@ -1,7 +1,5 @@
 """Ask about random stuck locks in many ways, and print each answer that differs."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Replay a scene, ask about its stuck lock with a real command, and read the answer."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import io

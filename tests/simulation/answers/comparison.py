@@ -1,7 +1,5 @@
 """Ask about one scene in many ways, and list the answers that differ without a reason."""
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A cluster in which one hold never ends, and the healthy traffic around it."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 from functools import partial

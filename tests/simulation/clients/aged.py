@@ -1,7 +1,5 @@
 """A lock with two weeks of history and a long current hold."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache

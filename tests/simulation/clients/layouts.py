@@ -1,7 +1,5 @@
 """The key layouts of lock libraries, and how each acquires and releases a lock."""
 
-from __future__ import annotations
-
 import enum
 import uuid
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Simulated lock clients: healthy, slow, leaking, crashed, paused and deadlocked."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 

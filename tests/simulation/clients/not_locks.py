@@ -1,7 +1,5 @@
 """Healthy uses of leased keys that behave much like a lock with short holds and one stuck hold."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Clients that replay real products' keys, or write keys that only look like locks."""
 
-from __future__ import annotations
-
 import base64
 import json
 from dataclasses import dataclass

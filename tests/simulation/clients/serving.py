@@ -1,7 +1,5 @@
 """Simulated registrations, elections, session pools and other writers."""
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """A simulated service of any shape. tests/support/clients/shapes is the same program in Go."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict, deque
 from collections.abc import Callable, Generator, Sequence

@@ -1,7 +1,5 @@
 """Play shifts of the obedient user, and print each broken promise."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Clusters whose clients react to lockdoctor's writes, and the addresses that lead to them."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Mapping, Sequence
 from functools import partial

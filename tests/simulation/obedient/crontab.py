@@ -1,7 +1,5 @@
 """The checks that cron runs, and how a person edits them after reading the output of `init`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

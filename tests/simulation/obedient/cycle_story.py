@@ -1,7 +1,5 @@
 """One seeded shift with three replicas whose requests wait for each other's leaks and jobs."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import shlex

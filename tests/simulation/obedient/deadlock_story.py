@@ -1,7 +1,5 @@
 """One seeded shift with two jobs that acquire two locks in opposite orders."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """One seeded shift on a host with a deadlock of retries, a session leak, and healthy sessions."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """What must hold after every command: no harm, no hidden leak, and no worse monitoring."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections import Counter

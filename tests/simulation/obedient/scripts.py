@@ -1,7 +1,5 @@
 """A script that frees leaks, and by when it must have freed each one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

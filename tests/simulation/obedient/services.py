@@ -1,7 +1,5 @@
 """Services that keep using their locks, and that leak or crash on request."""
 
-from __future__ import annotations
-
 import math
 import uuid
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """One seeded shift with a service whose only session has a long job and a recurring leak."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """One seeded shift beside an existing setup, which no printed step may make worse."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulation.clients.layouts import Layout

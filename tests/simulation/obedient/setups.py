@@ -1,7 +1,5 @@
 """What is installed before an incident: services, a config, cron lines, a role and a script."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from pathlib import Path

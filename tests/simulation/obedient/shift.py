@@ -1,7 +1,5 @@
 """A host on which the user, cron and scripts run commands, each of which is then judged."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import tempfile

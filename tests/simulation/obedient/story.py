@@ -1,7 +1,5 @@
 """One seeded shift of a user who does what lockdoctor prints, while services leak and crash."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from functools import partial

@@ -1,7 +1,5 @@
 """Run a real command, and read its output as a person does, relying on few of its words."""
 
-from __future__ import annotations
-
 import io
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The answers of a user who knows their own services, and otherwise trusts lockdoctor."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatchcase
 from itertools import pairwise

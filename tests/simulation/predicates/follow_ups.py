@@ -1,7 +1,5 @@
 """The predicate for what a follow-up says about the runs that it repeats."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S

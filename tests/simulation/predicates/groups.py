@@ -1,7 +1,5 @@
 """Predicates for groups of keys: held locks that pile up, and repeated registrations."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.core.evidence.queue import SimilarReleased
 from lockdoctor.core.model.verdict import VerdictKind

@@ -1,7 +1,5 @@
 """Predicates for statements about a lease: its renewals, expiry and TTL."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence import renewals, short_holds
 from lockdoctor.core.locks.leases import NoSampleReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds

@@ -1,7 +1,5 @@
 """Predicates for statements about a lock: its age, queue, keys and signs of a leak."""
 
-from __future__ import annotations
-
 import math
 from math import inf
 

@@ -1,7 +1,5 @@
 """Predicates that compare a hold with the lock's previous holds, and for blocked waiters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from typing import NamedTuple

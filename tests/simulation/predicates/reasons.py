@@ -5,8 +5,6 @@ The reasons are checked against what really happened, not against the evidence t
 cites. So a leaked lock passes only if it really was released before, or really is within its limit.
 """
 
-from __future__ import annotations
-
 import re
 
 from lockdoctor.core.locks.locks import Kind

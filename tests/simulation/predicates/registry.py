@@ -5,8 +5,6 @@ A predicate gets the ground truth and the statement. It returns True if the stat
 if it does not, and None if this world cannot decide it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeAlias

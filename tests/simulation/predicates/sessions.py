@@ -1,7 +1,5 @@
 """Predicates for statements about keyless leases, individually and in groups."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Predicates that check the reason given for an undetermined verdict."""
 
-from __future__ import annotations
-
 from lockdoctor.core.model.verdict import UndeterminedReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import Purpose, looks_like_data

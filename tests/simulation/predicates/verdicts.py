@@ -1,7 +1,5 @@
 """Predicates for verdicts, their advice, and the other lines of a report."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

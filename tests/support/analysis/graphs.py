@@ -1,7 +1,5 @@
 """Brute-force graph algorithms, used as references in property tests."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable
 from typing import TypeVar
 

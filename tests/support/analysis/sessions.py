@@ -1,7 +1,5 @@
 """Factories for keyless sessions and their renewal traces."""
 
-from __future__ import annotations
-
 from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import (

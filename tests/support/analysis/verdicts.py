@@ -1,7 +1,5 @@
 """Picks verdicts from what the rules say about a lock."""
 
-from __future__ import annotations
-
 from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.rules.diagnose import diagnose
 from lockdoctor.core.rules.lock_context import LockContext

@@ -7,8 +7,6 @@ Prints one JSON line for each thing that happens. On SIGTERM the lock is release
 left behind, as the library leaves it.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

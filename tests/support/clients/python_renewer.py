@@ -6,8 +6,6 @@ Usage: python_renewer.py ENDPOINT ROLE [KEY | LEASE]
 Prints one JSON line when it is ready. CACERT names the CA for TLS.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """A service that locks /accounts/ID on the fake cluster, and the cron line that checks it."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

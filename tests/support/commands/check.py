@@ -1,7 +1,5 @@
 """Run `lockdoctor check` as a subprocess or in the test process."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Render a check as Prometheus gauges and look up their values."""
 
-from __future__ import annotations
-
 import io
 
 from prometheus_client.parser import text_string_to_metric_families

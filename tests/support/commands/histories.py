@@ -1,7 +1,5 @@
 """History files that lockdoctor cannot use."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs one command after another against a fake cluster, with one history, as a person would."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Runs lockdoctor in a process of its own, without input."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """Run `lockdoctor revoke` and read its JSON output."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

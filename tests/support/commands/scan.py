@@ -1,7 +1,5 @@
 """Run `lockdoctor scan` and read its JSON report."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import io

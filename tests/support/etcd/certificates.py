@@ -1,7 +1,5 @@
 """Throwaway certificates for the TLS tests."""
 
-from __future__ import annotations
-
 import datetime as dt
 import ipaddress
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Context managers for connections to test servers, and readers for their metrics."""
 
-from __future__ import annotations
-
 import re
 import urllib.request
 from collections.abc import AsyncIterator

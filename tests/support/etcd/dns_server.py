@@ -1,7 +1,5 @@
 """A loopback DNS server that serves SRV records."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The errors that an etcd client can receive, grouped by what they imply for a wri
 Source: api/v3rpc/rpctypes/error.go of etcd 3.4.0 to 3.7.1, and the places that return each error.
 """
 
-from __future__ import annotations
-
 from grpc import StatusCode
 
 ETCD = "etcdserver: "

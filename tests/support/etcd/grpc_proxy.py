@@ -1,7 +1,5 @@
 """Runs etcd's gRPC proxy in front of a test server."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import time

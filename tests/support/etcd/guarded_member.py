@@ -4,8 +4,6 @@ A proxy in front of a real etcd that restricts Status and MemberList to root.
 It stands in for etcd 3.4.42 to 3.4.45, which are not available as Go modules.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A gRPC server that stands in for an etcd member, so that a test can choose each response."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

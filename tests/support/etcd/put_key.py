@@ -1,7 +1,5 @@
 """Write a key to a real etcd, optionally on a lease that is never renewed."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.etcd.connections import writing

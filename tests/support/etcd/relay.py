@@ -1,7 +1,5 @@
 """A TCP relay in front of etcd that can inspect, delay or redirect traffic."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

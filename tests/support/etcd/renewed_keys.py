@@ -1,7 +1,5 @@
 """Write keys to a real etcd on leases that a client keeps alive."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.demo.clients import LockClient
 
 

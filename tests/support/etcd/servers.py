@@ -1,7 +1,5 @@
 """Test etcd servers that support TLS, freezing, restarts and multi-member clusters."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

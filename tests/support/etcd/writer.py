@@ -1,7 +1,5 @@
 """A minimal etcd client that tests use to set up keys, leases and users."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import grpc.aio

@@ -1,7 +1,5 @@
 """Check results and lock reports shared by several tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Example findings that lead to different suggested commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Factories for `LockContext`, the input of the analysis rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """At least one example of every kind of evidence."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.core.evidence.holds import (

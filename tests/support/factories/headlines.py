@@ -1,7 +1,5 @@
 """An example report for each form of the headline."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, Part

@@ -1,7 +1,5 @@
 """Factories and helpers for history tests, with defaults for every field."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

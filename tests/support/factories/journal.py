@@ -1,7 +1,5 @@
 """Hypothesis strategies for journal lines."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from lockdoctor.core.locks.actions import Action, Result

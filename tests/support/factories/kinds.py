@@ -1,7 +1,5 @@
 """The sets of all evidence classes and all refusal reason classes."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pkgutil import iter_modules
 from types import ModuleType

@@ -1,7 +1,5 @@
 """Factories for the live states and events of a continuous scan."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

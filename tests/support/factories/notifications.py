@@ -1,7 +1,5 @@
 """Build notification messages for tests."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.check.health import AnyCheckResult
 from lockdoctor.commands.check.notify.findings import Audience, collect_notifications
 from lockdoctor.commands.check.notify.model import Message

@@ -1,7 +1,5 @@
 """Holds with any evidence or excuse, and the `revoke` steps that a report offers for them."""
 
-from __future__ import annotations
-
 import zlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Renders command output to a string."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Factories for the record of a lock family's previous holds."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from lockdoctor.core.evidence.queue import Ending

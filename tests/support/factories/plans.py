@@ -1,7 +1,5 @@
 """Factories for revoke plans and remediation reports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

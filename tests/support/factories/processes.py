@@ -1,7 +1,5 @@
 """Factories for data from processes and from etcd's metrics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

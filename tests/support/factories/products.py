@@ -1,7 +1,5 @@
 """Simulates well-known products that share one fake cluster."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

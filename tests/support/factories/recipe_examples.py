@@ -1,7 +1,5 @@
 """An example key for each built-in recipe, with the kind it should get."""
 
-from __future__ import annotations
-
 import base64
 import json
 import uuid

@@ -1,7 +1,5 @@
 """Writes the key layouts of well-known products to a real etcd."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

@@ -1,7 +1,5 @@
 """A fake cluster with everything needed to plan and execute a remediation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An example of every refusal reason and every remediation result."""
 
-from __future__ import annotations
-
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.model.verdict import VerdictKind

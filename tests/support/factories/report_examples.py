@@ -1,7 +1,5 @@
 """Example reports, locks and verdicts shared by several tests."""
 
-from __future__ import annotations
-
 from datetime import date
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Factories for locks, verdicts and reports, with defaults for every field."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

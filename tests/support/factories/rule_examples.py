@@ -1,7 +1,5 @@
 """A lock for each reason that a rule of `diagnose` can give."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.keys import LeasesLeftBehind

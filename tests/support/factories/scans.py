@@ -1,7 +1,5 @@
 """Factories for `ScanData`, the input of the analysis."""
 
-from __future__ import annotations
-
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
 from lockdoctor.core.inference.leadership import Leadership

@@ -1,7 +1,5 @@
 """A report on a cluster that many services share, as `serve` sees it."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Factories for the stored records that the history commands display."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from lockdoctor.core.locks.leases import LeaseId

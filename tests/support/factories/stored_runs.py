@@ -1,7 +1,5 @@
 """Factories for the list of a history's runs."""
 
-from __future__ import annotations
-
 from lockdoctor.core.model.history_rows import StoredRun
 from lockdoctor.core.model.verdict import Severity
 

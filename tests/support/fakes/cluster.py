@@ -1,7 +1,5 @@
 """A fake clock, a fake etcd cluster that runs on it, and an in-memory journal."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -1,7 +1,5 @@
 """A KeyWriter for the fake cluster, with fault injection at every step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Creates new history files by copying one, which is cheaper than running every migration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """History files in unusual states."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import os

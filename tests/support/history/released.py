@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608  # the names are those of our own tables
 
-from __future__ import annotations
-
 import re
 import shutil
 import sqlite3

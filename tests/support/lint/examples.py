@@ -1,7 +1,5 @@
 """The bad and good example of each rule in docs/reference/lint-rules.md."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import tempfile

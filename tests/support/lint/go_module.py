@@ -1,7 +1,5 @@
 """A small Go module for the lint tests: a package of lock helpers, and one that calls them."""
 
-from __future__ import annotations
-
 import re
 
 from lockdoctor.lint.engine import lint_sources

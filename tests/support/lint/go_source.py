@@ -1,7 +1,5 @@
 """Fragments of Go source for the lint tests."""
 
-from __future__ import annotations
-
 from string import Template
 
 from lockdoctor.lint.engine import lint_sources

@@ -1,7 +1,5 @@
 """Writes a report as an HTML file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from lockdoctor.core.report.report import Report

@@ -1,7 +1,5 @@
 """Validation of JSON output against lockdoctor's schemas."""
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Recorded and generated input: packet captures, etcd logs and goroutine dumps."""
 
-from __future__ import annotations
-
 from tests.support.paths import CAPTURES
 
 ETHERNET = (CAPTURES / "EN10MB.pcap").read_bytes()

@@ -1,7 +1,5 @@
 """A Hypothesis strategy that corrupts real input by changing bytes, tokens or lines."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Goroutine profiles of a leaking program, built with several versions of Go."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

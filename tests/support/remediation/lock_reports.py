@@ -1,7 +1,5 @@
 """Build reports for the planner directly, which costs much less than scanning a fake cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

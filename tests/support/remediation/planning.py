@@ -1,7 +1,5 @@
 """Helpers for selecting and approving remediation targets from a report."""
 
-from __future__ import annotations
-
 from lockdoctor.core.locks.leases import NO_LEASE, FailedSample, Sample
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes

@@ -1,7 +1,5 @@
 """Helpers for running a continuous scan against the fake cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

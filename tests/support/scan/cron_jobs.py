@@ -1,7 +1,5 @@
 """Run `check --changes` as cron would, with real scans and a real history, on the fake cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Scan a fake cluster whose holders wait for each other in a ring."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """A leaked lock on a fake cluster, and the commands that a person runs one after another."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Helpers for counting the lease lookups that a scan makes."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from pathlib import Path

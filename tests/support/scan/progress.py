@@ -1,7 +1,5 @@
 """Helpers for recording a scan's progress updates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from lockdoctor.core.interfaces import ScanProgress, StopRequest

@@ -5,8 +5,6 @@ Clients act on multiples of five seconds and runs start about three seconds late
 depends on how etcd rounds a TTL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import cycle

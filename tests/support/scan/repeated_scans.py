@@ -1,7 +1,5 @@
 """Helpers for running consecutive scans that share one history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

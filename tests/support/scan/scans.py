@@ -1,7 +1,5 @@
 """Helpers for running a single scan against the fake cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A fake cluster with lock clients, and scans and checks that share one history."""
 
-from __future__ import annotations
-
 from contextlib import closing, nullcontext
 from functools import partial
 

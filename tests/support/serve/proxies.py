@@ -1,7 +1,5 @@
 """Run real reverse proxies in front of `serve`, with the configs in docs/operating/proxies."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """Run the `lockdoctor serve` server on states that a test supplies, and send requests to it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import urllib.error

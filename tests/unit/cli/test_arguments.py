@@ -1,7 +1,5 @@
 """Command lines typed with the habits of etcdctl and kubectl."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

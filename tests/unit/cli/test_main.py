@@ -1,7 +1,5 @@
 """The CLI entry point: help, usage errors and exit statuses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

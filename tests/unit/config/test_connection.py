@@ -1,7 +1,5 @@
 """Precedence of connection settings: flags, the named cluster, the environment, the config file."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

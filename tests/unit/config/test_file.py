@@ -1,7 +1,5 @@
 """Parsing and validation of lockdoctor.toml."""
 
-from __future__ import annotations
-
 from datetime import date
 from pathlib import Path
 

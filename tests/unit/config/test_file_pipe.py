@@ -1,7 +1,5 @@
 """A config file that is a pipe, such as --config <(vault read ...)."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The command line shown in reports contains no secrets."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.config.redaction import redact_command_line

@@ -1,7 +1,5 @@
 """Finding the line number of a key in a TOML document."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The flags that a suggested command repeats, so that a paste reaches the same cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

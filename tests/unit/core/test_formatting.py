@@ -1,7 +1,5 @@
 """Formatting of names, durations, counts and times, and escaping of unsafe characters."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """Loading etcd3's message definitions on a current protobuf runtime."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import subprocess

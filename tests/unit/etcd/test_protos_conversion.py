@@ -1,7 +1,5 @@
 """Converting between etcd messages and lockdoctor values."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """A replay proves something only if it has seen every revision."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The adaptive concurrency limit and the rate limiter for lease lookups."""
 
-from __future__ import annotations
-
 import heapq
 import math
 

@@ -1,7 +1,5 @@
 """Bulk lease lookups on a scripted connection: concurrency and failures."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Parsing etcd versions, and the known lease bugs of each release."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.etcd.versions import (

@@ -1,7 +1,5 @@
 """What a marker on a watch's stream proves."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

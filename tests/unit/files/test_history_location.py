@@ -1,7 +1,5 @@
 """A mistyped connection string is never taken for a path, which messages would print."""
 
-from __future__ import annotations
-
 import traceback
 from pathlib import Path
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """Atomic writes of output files."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

@@ -1,7 +1,5 @@
 """Time across runs: clock steps, reboots and other machines."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.leases import LeaseId

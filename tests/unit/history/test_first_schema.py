@@ -1,7 +1,5 @@
 """A schema 1 history written by an earlier version. See tests/support/data/history/README.md."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

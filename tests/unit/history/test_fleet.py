@@ -1,7 +1,5 @@
 """The fleet view: every cluster in a history, as of its latest checks."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

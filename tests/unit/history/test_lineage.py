@@ -1,7 +1,5 @@
 """A restored or recreated cluster never inherits earlier evidence."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """How a command chooses its history file."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

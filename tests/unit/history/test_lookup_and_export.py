@@ -1,7 +1,5 @@
 """Listing and exporting the contents of the history."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound

@@ -1,7 +1,5 @@
 """What one run hands on to the next besides its findings."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.model.prior_runs import PriorFinding

@@ -1,7 +1,5 @@
 """Reading and pruning an existing history, including missing and corrupt files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Retention, size and speed of the history."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

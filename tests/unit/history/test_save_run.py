@@ -1,7 +1,5 @@
 """What a run stores for later runs: holds, samples, revision times and findings."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The history keeps the start of a hold's grace period."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.model.prior_runs import BlockedHold, WaitKind

@@ -1,7 +1,5 @@
 """Which lineage a run continues, for every way in which addresses and clusters can meet."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

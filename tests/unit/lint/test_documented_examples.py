@@ -1,7 +1,5 @@
 """The examples in docs/reference/lint-rules.md: each bad one leaks, and each good one does not."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

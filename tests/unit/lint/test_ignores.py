@@ -1,7 +1,5 @@
 """Comments that suppress a finding, and those that are invalid."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.lint.engine import lint_sources

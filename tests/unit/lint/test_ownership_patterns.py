@@ -1,7 +1,5 @@
 """Ownership patterns for sessions, leases and locks, adapted from public Go code."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

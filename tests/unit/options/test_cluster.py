@@ -1,7 +1,5 @@
 """Which prefixes are scanned."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

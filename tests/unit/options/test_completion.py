@@ -1,7 +1,5 @@
 """Shell completion for bash, zsh and fish."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Parsers for option values."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """Dataclasses as option groups for Typer commands."""
 
-from __future__ import annotations
-
 import inspect
 from dataclasses import dataclass
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """CSV output: stable columns, reversible escaping and no formula injection."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """Folding of repeated events."""
 
-from __future__ import annotations
-
 import random
 
 from lockdoctor.core.analysis.live_events import EventKind

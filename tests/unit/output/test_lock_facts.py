@@ -1,7 +1,5 @@
 """The table, CSV and JSON agree about a lock's status, waiters and give-ups."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

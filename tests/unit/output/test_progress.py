@@ -1,7 +1,5 @@
 """The progress bar, which is drawn only on a terminal."""
 
-from __future__ import annotations
-
 import io
 import re
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Status words, folding, and the alignment of the lock table."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

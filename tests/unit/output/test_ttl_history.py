@@ -1,7 +1,5 @@
 """The TTL history reports only what was measured, and never draws a gap as a TTL of zero."""
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """The evidence that process profiles and etcd's counters add to a report."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

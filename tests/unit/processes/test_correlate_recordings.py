@@ -1,7 +1,5 @@
 """Attributing leases to processes, from real profiles of each Go version."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

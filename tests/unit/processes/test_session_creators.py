@@ -1,7 +1,5 @@
 """Finding the goroutine that created a session, for each Go version."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """The reads around a write: they detect another cluster, an election, or a late result."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Planning and executing a remediation on a fake cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Remediation that fails or is interrupted: etcd errors, a full disk and signals."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

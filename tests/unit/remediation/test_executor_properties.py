@@ -1,7 +1,5 @@
 """Property test: whatever clients do during a remediation, only planned keys are touched."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Clients that race with a remediation, at every step between the plan and the write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Encoding and decoding journal lines."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The journal file: durability, permissions, locking and recovery from damage."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import stat

@@ -1,7 +1,5 @@
 """The user, host and PID that a journal entry records."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import socket

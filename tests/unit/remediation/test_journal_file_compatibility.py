@@ -1,7 +1,5 @@
 """Compatibility with a journal file that an earlier release wrote."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

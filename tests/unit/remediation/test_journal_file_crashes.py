@@ -1,7 +1,5 @@
 """Journal durability with killed writers, concurrent writers and a full disk."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What the planner reads from etcd after the scan, and the refusals that follow from it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Every question fits in six lines, whatever is known about its targets."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """`journal restore` on a fake cluster, with lost responses and racing clients."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Unattended remediation on a fake cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Undoing a quarantine that spans several transactions, including interrupted ones."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

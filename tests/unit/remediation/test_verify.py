@@ -1,7 +1,5 @@
 """`--verify`: detecting that a force-released lock leaks again."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

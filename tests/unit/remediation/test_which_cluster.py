@@ -1,7 +1,5 @@
 """A doubt about the cluster protects its locks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The system clock and the fake clock."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The bounded HTTP client: deadlines, size limits, redacted passwords and error messages."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Stopping a run on a timeout or a signal."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """lockdoctor on other systems: macOS, which is emulated on Linux, and Windows."""
 
-from __future__ import annotations
-
 import fcntl
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Wrapping and encoding text for a terminal."""
 
-from __future__ import annotations
-
 import io
 import sys
 

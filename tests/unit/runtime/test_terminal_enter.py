@@ -1,7 +1,5 @@
 """Pressing Enter ends sampling early when the process owns its terminal."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pty

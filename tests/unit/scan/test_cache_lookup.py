@@ -1,7 +1,5 @@
 """Tests that the verdict cache saves lookups without changing a check's findings."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the continuous scan against the fake cluster and clock."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -1,7 +1,5 @@
 """A continuous scan tells its viewer and the history about findings before a run is over."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests for a continuous scan whose history is temporarily locked."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Iterator

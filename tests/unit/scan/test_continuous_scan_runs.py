@@ -1,7 +1,5 @@
 """What `watch` and `serve` keep from one five-minute run to the next."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests for merging flags, environment variables and the config file."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for process sources, which are polled at both ends of a scan without delaying it."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Sequence
 from typing import Any

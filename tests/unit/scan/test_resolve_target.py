@@ -1,7 +1,5 @@
 """Tests for scanning only the locks and leases named in a `revoke` command."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for resolving the argument of `show` to a lock, key or lease."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for a single scan against the fake cluster and clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Each reason for which a scan keeps sampling, and the nearest case in which it stops."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Build the lines under a finding in a message: the holder, the code, the fix and next steps."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice

@@ -8,8 +8,6 @@ Each note is sent only once, because a gap can come and go. For example, etcd ma
 leases whenever another team's nightly job has a leased key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

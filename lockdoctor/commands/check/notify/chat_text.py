@@ -7,8 +7,6 @@ on to a chat that we cannot see. So every message is defused here, with the \xNN
 already use for unprintable bytes.
 """
 
-from __future__ import annotations
-
 import re
 
 _ACTIVE_MARKUP = re.compile(

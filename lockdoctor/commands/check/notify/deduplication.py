@@ -1,7 +1,5 @@
 """Send each alert only once, even if checks overlap or the history is unusable."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Deliver a message to a --notify URL: a webhook, Alertmanager, or a service via apprise."""
 
-from __future__ import annotations
-
 import json
 import logging
 import time

@@ -1,7 +1,5 @@
 """Turn a check's findings, alarms, failures and notes into notifications."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 

@@ -7,8 +7,6 @@ RESOLVED all day. So the TTL itself is reported once, as a note. A hold gets its
 it lasts a long time without a keepalive.
 """
 
-from __future__ import annotations
-
 import math
 
 from msgspec.structs import replace

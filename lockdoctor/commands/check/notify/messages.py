@@ -1,7 +1,5 @@
 """Lay out a mail or chat message: changes first, and each alert with its own next steps."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The data types for notifications: findings, their changes, alerts and messages."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Send a check's notifications, and record them in the history so that each is sent once."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

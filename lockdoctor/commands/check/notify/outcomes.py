@@ -7,8 +7,6 @@ finding on a hold counts as ended only if the holder's key is gone, and a cycle 
 of its holders' keys is.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from bisect import bisect_left

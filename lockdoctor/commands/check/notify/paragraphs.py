@@ -1,7 +1,5 @@
 """Write the text of an alert. Cron's mail and chat messages use the same wording."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple

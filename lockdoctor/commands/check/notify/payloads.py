@@ -1,7 +1,5 @@
 """Build the JSON payloads for webhooks and Alertmanager."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from lockdoctor.commands.check.digest import digest

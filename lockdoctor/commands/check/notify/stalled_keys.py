@@ -9,8 +9,6 @@ note instead of reporting a finding.
 A cluster can have any number of short-lived keys, so only a limited number are tracked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 

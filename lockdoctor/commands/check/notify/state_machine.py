@@ -29,8 +29,6 @@ An event counts as sent only after `record_notified`. Until then every check rep
 message is lost.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import nlargest

@@ -1,7 +1,5 @@
 """Update an alert record with what a check has found, and with what was sent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct

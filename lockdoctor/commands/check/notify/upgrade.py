@@ -5,8 +5,6 @@ A migration of the history cannot do this. Those releases stored their notificat
 of the command line, so only the job itself can tell which are its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

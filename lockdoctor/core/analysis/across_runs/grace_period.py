@@ -6,8 +6,6 @@ far over its limit, although the work has only just resumed. So the first run th
 without its wait starts a grace period of one limit. Statuses and ages ignore it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Build the RunRecord: the part of a run that the history stores for later runs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 

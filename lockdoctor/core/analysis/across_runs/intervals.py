@@ -1,7 +1,5 @@
 """Carry data over from one interval of a continuous scan to the next."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import chain
 
@@ -33,7 +31,7 @@ def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
         started_at=previous.started_at,
         probes=(*previous.probes, *current.probes),
         revision_snapshots=(*previous.revision_snapshots, *current.revision_snapshots),
-        prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes, strict=True)),
+        prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes, strict=False)),
         # Overwriting is safe: a lease's current samples already include the carried-over ones.
         samples={**previous.samples, **current.samples},
         unread={**unread, **current.unread},

@@ -1,7 +1,5 @@
 """Match this run's findings with earlier ones: how long they persist, and how often they return."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

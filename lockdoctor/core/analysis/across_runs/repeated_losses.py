@@ -5,8 +5,6 @@ A service that is restarted without closing its sessions loses every lock that i
 loss is normal. `check` and `serve` warn only about a lock that is lost repeatedly.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 

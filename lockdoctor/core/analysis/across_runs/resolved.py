@@ -6,8 +6,6 @@ leak again. So a finding counts as fixed only after later holds have been releas
 run passes it on to the next as a pending finding.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

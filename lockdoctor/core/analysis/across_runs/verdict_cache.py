@@ -19,8 +19,6 @@ The cache avoids 49 of every 50 TimeToLive requests. `make bench` compares a fir
 next.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import Counter

@@ -1,7 +1,5 @@
 """The second key that some client libraries put on a lock's lease, as part of the same hold."""
 
-from __future__ import annotations
-
 import re
 
 from lockdoctor.core.locks.locks import LockKey

@@ -1,7 +1,5 @@
 """What a recipe can require of a key apart from its name: its lease, value and neighbors."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Callable, Mapping

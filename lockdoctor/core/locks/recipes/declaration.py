@@ -1,7 +1,5 @@
 """Parse and validate [[recipe]] tables, both built-in and user-defined."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NoReturn
 

@@ -7,8 +7,6 @@ lease, and waits until all reader keys are gone. So the holder of that mutex may
 Source: Scalingo/go-etcd-lock, lock/rwlock.go.
 """
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64encode
 from collections.abc import Iterable
 

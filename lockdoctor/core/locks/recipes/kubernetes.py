@@ -1,7 +1,5 @@
 """Read the leader from a Kubernetes Lease object, as the API server stores it in etcd."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

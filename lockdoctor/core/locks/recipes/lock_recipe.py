@@ -1,7 +1,5 @@
 """`LockRecipe`: how one client library or product lays out a lock as keys."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

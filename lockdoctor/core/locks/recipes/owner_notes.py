@@ -1,7 +1,5 @@
 """Extract what a client wrote about itself in a key's value, such as its host or PID."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from typing import Any

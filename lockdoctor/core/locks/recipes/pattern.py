@@ -1,7 +1,5 @@
 """Parse and match a recipe's key pattern, such as `/jobs/{lock}/{lease:hex}`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cached_property, lru_cache

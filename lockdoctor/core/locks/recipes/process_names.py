@@ -1,7 +1,5 @@
 """Recognize values that identify a single process, such as a UUID or host:port."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Describe a key's role in a known product, such as the leader of a Patroni cluster."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The registry of built-in and user-defined recipes, which finds the recipe for a key."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

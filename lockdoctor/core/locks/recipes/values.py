@@ -1,7 +1,5 @@
 """Parse the JSON objects and UUIDs that clients store as key values."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib

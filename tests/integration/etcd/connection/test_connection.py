@@ -1,7 +1,5 @@
 """Member selection, failover, and the errors shown when no member is usable."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

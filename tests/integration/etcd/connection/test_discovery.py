@@ -1,7 +1,5 @@
 """Endpoint discovery through DNS SRV records."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A run is bound to one cluster: any response from another cluster aborts it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager

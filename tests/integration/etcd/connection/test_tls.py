@@ -1,7 +1,5 @@
 """TLS connections with generated certificates, and the error for each misconfiguration."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

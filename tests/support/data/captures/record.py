@@ -7,8 +7,6 @@ Requires root, tcpdump, ss, an etcd binary, and a build of tests/support/clients
 README.md in this directory describes the files.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -6,8 +6,6 @@ Usage: python -m tests.support.data.profiles.record [TOOLCHAIN...]
 Go downloads each toolchain from its module proxy. README.md in this directory describes the files.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Slow modules are imported only by the commands that use them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

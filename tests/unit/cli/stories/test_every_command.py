@@ -1,7 +1,5 @@
 """Conventions that all commands share: exit statuses and --format."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The same flags and config file give every command the same policy, history and job."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -1,7 +1,5 @@
 """`check --changes` prints a finding when it appears, escalates, resolves or is due again."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import sys

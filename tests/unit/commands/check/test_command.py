@@ -1,7 +1,5 @@
 """`lockdoctor check` without a running etcd: usage errors and failures."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How verdicts, metric limits and coverage gaps combine into one status."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

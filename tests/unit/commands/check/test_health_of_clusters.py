@@ -1,7 +1,5 @@
 """The combined status of a check of several clusters."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.check.health import ClusterChecks, Health
 from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, some_clusters
 

@@ -1,7 +1,5 @@
 """Which command lines share a record of what was told."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

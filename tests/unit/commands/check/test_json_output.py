@@ -1,7 +1,5 @@
 """JSON and table output of `check`."""
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The metrics of a check and the ranges that alert on them."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

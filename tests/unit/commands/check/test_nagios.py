@@ -1,7 +1,5 @@
 """The Nagios output of `check`, and its escaping of untrusted text."""
 
-from __future__ import annotations
-
 import io
 import re
 

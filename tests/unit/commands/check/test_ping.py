@@ -1,7 +1,5 @@
 """`--ping-url`: what is sent to the monitoring service and how failures are reported."""
 
-from __future__ import annotations
-
 import http.server
 import os
 import socket

@@ -1,7 +1,5 @@
 """The gauges of `check`, read back with the Prometheus client's parser."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """The range syntax of Nagios plugins."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """What `check --treat` must set up before it writes. These tests belong in `make test`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

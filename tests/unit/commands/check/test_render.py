@@ -1,7 +1,5 @@
 """The output of `check -o table`."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

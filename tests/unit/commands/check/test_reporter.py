@@ -1,7 +1,5 @@
 """Delivery of a check's result to stdout, files and the ping URL, including failures."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Suspected leaks in the status line, and group findings in each output."""
 
-from __future__ import annotations
-
 import io
 import re
 

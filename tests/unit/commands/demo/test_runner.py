@@ -1,7 +1,5 @@
 """Signal handling in `lockdoctor demo`."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """`fleet` and `history copy` on a history that lockdoctor.toml names."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Signals reach the guarded command, whichever thread the kernel hands them to."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """How `guard` finds the leftovers of a command, using a fake cluster and clock."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import AsyncIterator, Callable

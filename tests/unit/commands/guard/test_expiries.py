@@ -1,7 +1,5 @@
 """Which locks `guard` lists as expired, using a fake cluster and clock."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import uuid

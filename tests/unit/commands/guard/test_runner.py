@@ -1,7 +1,5 @@
 """The exit status of `guard`, on a fake cluster."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import uuid

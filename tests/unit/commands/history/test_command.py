@@ -1,7 +1,5 @@
 """The `lockdoctor history` command."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """JSON output of the history."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Iterator

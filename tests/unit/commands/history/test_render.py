@@ -1,7 +1,5 @@
 """Terminal output of the history."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.commands.history.render import MAX_RUNS, render_runs, render_stored

@@ -1,7 +1,5 @@
 """The outcome of a change says what the file has gained."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.commands.init.changes import write_change

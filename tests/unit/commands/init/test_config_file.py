@@ -1,7 +1,5 @@
 """Whatever `init` writes, the config reader accepts; whatever it refuses, it leaves as it was."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

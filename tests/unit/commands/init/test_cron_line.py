@@ -1,7 +1,5 @@
 """The cron line repeats the settings that cron would lack, and no secret."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A question says whose holds were released."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.commands.init.facts import list_facts

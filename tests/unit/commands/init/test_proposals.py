@@ -1,7 +1,5 @@
 """Which families get a limit, and which are left to a person."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

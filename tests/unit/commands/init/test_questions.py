@@ -1,7 +1,5 @@
 """Only an explicit answer declares or limits a lock."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The `lockdoctor journal` command."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Terminal output of `journal`. The complete output is in tests/golden/approved."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Terminal output of `journal restore`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from lockdoctor.commands.journal.query import MAX_KEYS

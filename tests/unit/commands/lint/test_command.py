@@ -1,7 +1,5 @@
 """The `lockdoctor lint` command: paths, formats, baselines and exit statuses."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`lockdoctor explain`, which reads its text from docs/verdicts.md."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """`lockdoctor man`: generating, installing and displaying manual pages."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

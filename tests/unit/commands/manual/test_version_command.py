@@ -1,7 +1,5 @@
 """The `lockdoctor version` command."""
 
-from __future__ import annotations
-
 import json
 import platform
 from importlib.metadata import version

@@ -1,7 +1,5 @@
 """Parsing and validating the flags and plan files of `revoke`."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`show` and `revoke` answer at once when waiting, or an error, would add nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.commands.incident import revoke_steps

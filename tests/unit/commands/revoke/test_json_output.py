@@ -1,7 +1,5 @@
 """Plan files, and the JSON output of `revoke`."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """Terminal output of `revoke`."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

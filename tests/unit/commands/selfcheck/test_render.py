@@ -1,7 +1,5 @@
 """Table and JSON output of `selfcheck`."""
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Any

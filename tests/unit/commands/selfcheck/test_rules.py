@@ -1,7 +1,5 @@
 """How `selfcheck` rates members and permissions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

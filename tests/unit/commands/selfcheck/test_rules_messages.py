@@ -1,7 +1,5 @@
 """Messages of `selfcheck`."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.selfcheck.rules import BUG_EFFECTS
 from lockdoctor.etcd.versions import LEASE_BUGS
 

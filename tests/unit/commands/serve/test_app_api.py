@@ -1,7 +1,5 @@
 """The JSON API, validated against the OpenAPI document that the server publishes."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests that share one render of a response."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

@@ -1,7 +1,5 @@
 """Access control: basic auth, TLS and Host header checks."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import ssl

@@ -1,7 +1,5 @@
 """`serve --hash-password` and usage errors."""
 
-from __future__ import annotations
-
 import io
 import sys
 from pathlib import Path

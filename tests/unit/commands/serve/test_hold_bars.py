@@ -1,7 +1,5 @@
 """A lock's page lists its previous holds, and the overview says that a finding has recurred."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

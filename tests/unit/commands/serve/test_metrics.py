@@ -1,7 +1,5 @@
 """The metrics that `serve` adds to those of `check`: counters and per-lock series."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from lockdoctor.commands.serve.metrics import Exporter

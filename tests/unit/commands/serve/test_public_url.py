@@ -1,7 +1,5 @@
 """`--public-url`: parsing, and stripping the proxy's path prefix from requests."""
 
-from __future__ import annotations
-
 import pytest
 import typer
 

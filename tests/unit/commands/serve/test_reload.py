@@ -1,7 +1,5 @@
 """Reloading --web-config never turns off authentication."""
 
-from __future__ import annotations
-
 import ssl
 import time
 

@@ -1,7 +1,5 @@
 """The web UI, without JavaScript."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from functools import partial

@@ -1,7 +1,5 @@
 """Merging the clusters that `serve` monitors with those stored in the history."""
 
-from __future__ import annotations
-
 from lockdoctor.commands.serve.render import merge_fleet
 from lockdoctor.core.model.verdict import Severity
 from tests.support.factories.live_states import a_live_state

@@ -1,7 +1,5 @@
 """A page gives no suspect the warning time of another."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The server's probes, metrics, report endpoint and shutdown."""
 
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Tests for `show --explain-kind` when etcd is unreachable and only the key name is known."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Terminal handling of `lockdoctor watch`. The end-to-end tests run the whole command."""
 
-from __future__ import annotations
-
 import os
 import pty
 import termios

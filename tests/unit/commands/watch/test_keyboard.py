@@ -1,7 +1,5 @@
 """Decoding of key presses from different terminals."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.commands.watch.keyboard import Key, parse_keys

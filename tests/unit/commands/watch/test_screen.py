@@ -1,7 +1,5 @@
 """Rendering of the `watch` screen, which must fit the terminal whatever the lock names are."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from functools import reduce

@@ -1,7 +1,5 @@
 """How key presses and live states change the UI state of `watch`."""
 
-from __future__ import annotations
-
 from functools import reduce
 
 from lockdoctor.commands.watch.keyboard import Key

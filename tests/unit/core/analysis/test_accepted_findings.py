@@ -1,7 +1,5 @@
 """Accepted findings: matching, expiry, and notes on acceptances that have no effect."""
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Any
 

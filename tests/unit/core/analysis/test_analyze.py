@@ -1,7 +1,5 @@
 """Tests of `analyze`, which turns scan data into a report."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The rest of a report: run metadata, sessions, resolved findings and sort order."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Building the context that the rules see for one lock."""
 
-from __future__ import annotations
-
 import math
 import uuid
 from collections.abc import Iterable

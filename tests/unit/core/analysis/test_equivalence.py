@@ -1,7 +1,5 @@
 """Grouping equivalent locks gives the same reports and output as analyzing each lock."""
 
-from __future__ import annotations
-
 import io
 import os
 import uuid

@@ -1,7 +1,5 @@
 """The lock reports and coverage gaps of one prefix."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Stall times derived from samples of a holder's progress."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Every kind of evidence has an example. Their text is approved in tests/golden/approved."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.evidence.fact import Evidence

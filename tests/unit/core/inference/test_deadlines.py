@@ -1,7 +1,5 @@
 """Overdue, lost and ghost leases, each reported only when two samples confirm it."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Choosing which old revisions to read, and finding the waiters in them."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Inferring how a hold ended from the samples of its lease."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.evidence.queue import Ending, EndingDetail

@@ -1,7 +1,5 @@
 """Bounding a hold's age from key reads, prior runs and revision times."""
 
-from __future__ import annotations
-
 import time
 import uuid
 

@@ -1,7 +1,5 @@
 """Decoding the granting member and the grant time from a lease ID."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Counting a queue's releases, give-ups and handovers from watch events."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.queue import EndingDetail
 from lockdoctor.core.inference.queue_activity import HoldStart, QueueActivity, replay_events
 from lockdoctor.core.inference.watch_events import (

@@ -1,7 +1,5 @@
 """Scheduling lease lookups to prove renewals with as few samples as possible."""
 
-from __future__ import annotations
-
 from hypothesis import example, given
 from hypothesis import strategies as st
 

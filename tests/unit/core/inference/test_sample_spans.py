@@ -1,7 +1,5 @@
 """What compressing lease samples preserves and loses, against a simulated lessor."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

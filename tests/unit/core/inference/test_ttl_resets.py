@@ -1,7 +1,5 @@
 """Proving renewals from TTL samples, by example and against a simulated lessor."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Cluster alarms: their order, their effect on status and the actions they forbid."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

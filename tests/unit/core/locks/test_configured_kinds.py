@@ -1,7 +1,5 @@
 """Which keys a configured kind applies to, and which keep their detected kind."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

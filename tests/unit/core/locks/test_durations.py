@@ -1,7 +1,5 @@
 """Parsing and formatting of durations."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.durations import format_duration, parse_duration

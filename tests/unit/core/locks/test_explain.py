@@ -1,7 +1,5 @@
 """Explanations of how a key's kind was determined."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.explain import (

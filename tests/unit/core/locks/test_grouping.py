@@ -1,7 +1,5 @@
 """Grouping keys into locks, with their holders and waiters, for each recipe."""
 
-from __future__ import annotations
-
 import uuid
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Suggesting the live lease that a mistyped lease ID refers to."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Parsing of lease IDs from user input."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.leases import parse_lease_id, try_parse_lease_id

@@ -1,7 +1,5 @@
 """Plain data keys are counted and dropped without changing any lock."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Which limits apply to a key."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.locks import Kind

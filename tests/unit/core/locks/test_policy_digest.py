@@ -1,7 +1,5 @@
 """The policy digest. Stored counts remain valid only while it stays the same."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Thinning out a family's holds changes none of the figures that are taken from them."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

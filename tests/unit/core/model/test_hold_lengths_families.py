@@ -1,7 +1,5 @@
 """Lock families: locks whose names differ only by an ID."""
 
-from __future__ import annotations
-
 import string
 import uuid
 

@@ -1,7 +1,5 @@
 """The usual length of a lock's holds is given only if runs have measured it."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.model.hold_lengths import HoldRecord

@@ -1,7 +1,5 @@
 """What a verdict declares about itself."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

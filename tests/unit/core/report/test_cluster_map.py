@@ -1,7 +1,5 @@
 """The cluster map of a shared etcd: leaders, stuck locks and changes, across commands."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A report's counts and sort order."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Finding the strongly connected components of a graph."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """Grouping keys that match no recipe."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Deadlock verdicts, and how waits between locks affect other verdicts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Each rule of `diagnose`, tested just under, at and just over its threshold."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

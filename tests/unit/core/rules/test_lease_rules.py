@@ -1,7 +1,5 @@
 """The conditions, evidence and remedy of each lease verdict."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

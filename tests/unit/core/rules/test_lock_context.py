@@ -1,7 +1,5 @@
 """The evidence that a lock's context provides to all rules."""
 
-from __future__ import annotations
-
 import cProfile
 
 import pytest

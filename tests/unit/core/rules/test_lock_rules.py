@@ -1,7 +1,5 @@
 """The conditions, evidence and remedy of each lock verdict."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

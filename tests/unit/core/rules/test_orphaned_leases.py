@@ -1,7 +1,5 @@
 """When a hold that is kept alive is leaked, likely leaked or suspect, and how severe that is."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Comparing a hold with its lock's history: usual, suspected, likely leaked or blocking."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

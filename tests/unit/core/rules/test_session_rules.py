@@ -1,7 +1,5 @@
 """Session rules: telling a leak of keyless leases from a session pool."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate, pairwise
 

@@ -1,7 +1,5 @@
 """Sessions whose creating goroutine (the creator) has exited."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.keys import AbandonedSessions

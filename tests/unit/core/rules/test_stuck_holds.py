@@ -1,7 +1,5 @@
 """When a hold is stuck although its keepalives do not show that."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Every reason for an undetermined verdict, with a context that produces it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The wait graph: cycles of waiting sessions, and the tree of locks blocked by locks."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from collections.abc import Sequence

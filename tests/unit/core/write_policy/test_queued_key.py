@@ -1,7 +1,5 @@
 """What a scan's report allows `revoke` to do with each key in a lock's queue."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

@@ -1,7 +1,5 @@
 """Each rule of the write policy on both sides, and what must hold for all facts and requests."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

@@ -1,7 +1,5 @@
 """The write that each kind of target gets without --how, and that no row of the table is idle."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Parsing endpoints in the forms that etcdctl accepts."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.errors import ConfigError

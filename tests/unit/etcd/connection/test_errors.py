@@ -1,7 +1,5 @@
 """Translating gRPC errors from etcd into lockdoctor errors."""
 
-from __future__ import annotations
-
 import grpc
 import grpc.aio
 import pytest

@@ -1,7 +1,5 @@
 """Identifying a member from its Status response, or from any response header."""
 
-from __future__ import annotations
-
 import pytest
 from google.protobuf.message import Message
 

@@ -1,7 +1,5 @@
 """No command modifies a file that lockdoctor did not create, whichever option names it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

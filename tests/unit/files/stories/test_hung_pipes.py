@@ -1,7 +1,5 @@
 """An input is a pipe whose writer hangs, as in --key <(vault read ...)."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

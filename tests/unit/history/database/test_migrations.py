@@ -1,7 +1,5 @@
 """Schema migrations of the SQLite history."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from pathlib import Path

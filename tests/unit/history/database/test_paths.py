@@ -1,7 +1,5 @@
 """The history file: its location, its permissions, and recovery from corruption."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The named SQL queries of the history."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Notification state that is kept between runs."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

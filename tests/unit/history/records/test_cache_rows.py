@@ -1,7 +1,5 @@
 """A check that skips locks with cached verdicts stores the same holds as a full scan."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from math import inf
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The record of a lock family's previous holds, in SQLite and PostgreSQL."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Sequence

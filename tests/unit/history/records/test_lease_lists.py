@@ -1,7 +1,5 @@
 """Lease listings across runs: which leases are new, and which sessions ended."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The lint rules for Go's locks, their contexts and their leases, and the near misses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.lint.go_source import HEAD, OPEN, SIGNATURE, lint

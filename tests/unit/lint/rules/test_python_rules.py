@@ -1,7 +1,5 @@
 """The lint rules for Python's etcd clients, and their near misses."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Which code paths leak a session, and which close it or hand it off."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.lint.engine import lint_sources

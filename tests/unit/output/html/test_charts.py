@@ -1,7 +1,5 @@
 """TTL charts in HTML reports, which must not draw lines across unsampled resets."""
 
-from __future__ import annotations
-
 import random
 import re
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The markup of the HTML report."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

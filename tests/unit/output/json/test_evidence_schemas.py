@@ -1,7 +1,5 @@
 """The `kind` values in JSON are an interface, and must survive class renames."""
 
-from __future__ import annotations
-
 from lockdoctor.output.json.evidence_schemas import EVIDENCE_TYPES
 from tests.support.factories import remediation_examples
 from tests.support.factories.kinds import EVIDENCE_KINDS, REASON_KINDS

@@ -1,7 +1,5 @@
 """Process data and etcd's server metrics in reports."""
 
-from __future__ import annotations
-
 import io
 import json
 

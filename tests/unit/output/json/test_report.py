@@ -1,7 +1,5 @@
 """The JSON report and its schema."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

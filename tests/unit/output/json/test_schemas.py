@@ -1,7 +1,5 @@
 """Validation of each JSON document against its schema."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable

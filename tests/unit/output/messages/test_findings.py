@@ -1,7 +1,5 @@
 """A session leak says that nothing ties it to a lock only if nothing does."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

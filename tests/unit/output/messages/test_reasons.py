@@ -1,7 +1,5 @@
 """Every rule gives a reason, and the messages read it. The golden files have the wording."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The remedy text shown with a verdict."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.locks import LockId, Recipe

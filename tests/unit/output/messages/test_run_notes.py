@@ -1,7 +1,5 @@
 """Messages for notes and coverage gaps."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

@@ -1,7 +1,5 @@
 """The next steps of a report, for incidents on a fake cluster that the real rules analyze."""
 
-from __future__ import annotations
-
 import itertools
 import shlex
 from functools import partial

@@ -1,7 +1,5 @@
 """The commands that a report suggests, and their shell quoting."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

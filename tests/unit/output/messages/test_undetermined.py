@@ -1,7 +1,5 @@
 """Messages that explain undetermined verdicts, one line per reason."""
 
-from __future__ import annotations
-
 from lockdoctor.core.evidence.renewals import LongTtl, Unobservable
 from lockdoctor.core.model.verdict import (
     Advice,

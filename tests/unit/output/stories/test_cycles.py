@@ -1,7 +1,5 @@
 """A cycle of waits hides no lock's finding, and leaves the choice of what to free to the user."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from pathlib import Path

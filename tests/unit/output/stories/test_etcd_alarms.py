@@ -1,7 +1,5 @@
 """How each output format reports an etcd alarm."""
 
-from __future__ import annotations
-
 import io
 import json
 

@@ -1,7 +1,5 @@
 """An offered `revoke` selects only the intended keys, with the flags that protect the rest."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

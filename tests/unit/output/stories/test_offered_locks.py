@@ -1,7 +1,5 @@
 """Which locks a report offers for `revoke`, and with which caution."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

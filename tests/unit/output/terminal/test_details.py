@@ -1,7 +1,5 @@
 """The output of `scan --details` at different terminal widths."""
 
-from __future__ import annotations
-
 import io
 import re
 

@@ -1,7 +1,5 @@
 """The live view that a scan shows on a terminal while it samples."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

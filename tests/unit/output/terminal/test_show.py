@@ -1,7 +1,5 @@
 """The output of `show` for one lock or lease, as text and as SVG."""
 
-from __future__ import annotations
-
 import io
 import re
 import uuid

@@ -1,7 +1,5 @@
 """The scan summary: its messages, its suggested next steps and its size."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

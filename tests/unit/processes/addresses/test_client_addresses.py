@@ -1,7 +1,5 @@
 """Finding keepalives in packet captures of real clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gzip

@@ -1,7 +1,5 @@
 """A process counts as exited only if that is proven."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

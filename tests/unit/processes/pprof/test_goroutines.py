@@ -1,7 +1,5 @@
 """Counting sessions, keepalives and waiters in a process's goroutines."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.evidence.process_data import CallSite, Frame

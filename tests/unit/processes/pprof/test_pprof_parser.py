@@ -1,7 +1,5 @@
 """Parsing goroutine profiles in every format, for every version of etcd's client."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import json

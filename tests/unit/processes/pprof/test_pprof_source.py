@@ -1,7 +1,5 @@
 """Reading goroutine profiles over HTTP and from saved files."""
 
-from __future__ import annotations
-
 import socket
 import time
 from pathlib import Path

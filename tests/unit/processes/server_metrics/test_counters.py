@@ -1,7 +1,5 @@
 """Comparing etcd's counters at the start and the end of a scan."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

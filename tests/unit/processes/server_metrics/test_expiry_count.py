@@ -1,7 +1,5 @@
 """Parsing the state of the leader's count of expired leases."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Parsing the metrics of etcd members, valid and malformed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

@@ -1,7 +1,5 @@
 """The check for changes since the plan, which runs just before a target is remediated."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What an approved target writes, what it warns about, and whether `--yes` is suggested for it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which writes rest on a config file that may be for another cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

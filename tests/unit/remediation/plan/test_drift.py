@@ -1,7 +1,5 @@
 """Changes since the plan that are easy to miss: a late keepalive, and a key in another lock."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.write_policy.reasons import HolderChanged

@@ -1,7 +1,5 @@
 """Journal entries: pairing intents with outcomes."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.actions import Action, Result

@@ -1,7 +1,5 @@
 """Which of the locks that a script leaves alone may appear in a suggested `revoke`."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A [[prefix]] that is only there for one lock does not expose its neighbors to scripts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which tables make a lock the mere neighbor of the one that a [[prefix]] was added for."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.actions import Action

@@ -1,7 +1,5 @@
 """Planning: which locks in a report become targets, and why the others are refused."""
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Planning a restore: which keys of a journal entry can be put back."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.actions import Result

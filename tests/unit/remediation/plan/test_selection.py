@@ -1,7 +1,5 @@
 """Selecting targets from a report by name, age and count, and the reasons for refusals."""
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Any
 

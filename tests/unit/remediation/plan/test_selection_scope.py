@@ -1,7 +1,5 @@
 """A name, a lease ID or a flag selects the keys that the user meant, and no others."""
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Choosing what to remediate unattended, tested at the boundary of each limit."""
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Any
 

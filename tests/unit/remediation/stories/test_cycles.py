@@ -1,7 +1,5 @@
 """What `revoke` asks and deletes when holders wait for other locks, or for each other."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A person ends a deadlock of retries with one answer, and no write lets both of its jobs run."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What lockdoctor.toml declares about a lock protects it from `revoke`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Every combination of a config file, its addresses, the cluster behind them, and its limits."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Locks whose waiters create no keys, such as those of python-etcd3."""
 
-from __future__ import annotations
-
 import uuid
 from pathlib import Path
 

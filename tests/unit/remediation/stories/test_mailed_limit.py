@@ -1,7 +1,5 @@
 """A mailed `revoke` for a python-etcd3 lock is pasted later, on a host without the history."""
 
-from __future__ import annotations
-
 import uuid
 
 import pytest

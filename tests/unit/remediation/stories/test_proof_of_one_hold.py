@@ -1,7 +1,5 @@
 """The default write revokes a lease only while etcd's history shows just the selected hold."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.etcd.client import EtcdCluster

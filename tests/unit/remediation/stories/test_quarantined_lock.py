@@ -1,7 +1,5 @@
 """What a scan says about a lock while it is quarantined."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """An old leak that is always refused must not keep newer leaks from being freed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

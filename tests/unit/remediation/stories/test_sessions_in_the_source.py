@@ -1,7 +1,5 @@
 """What a script deletes if two programs in --source can hold a lock, on different sessions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

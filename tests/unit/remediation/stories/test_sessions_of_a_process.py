@@ -1,7 +1,5 @@
 """`revoke --sessions --pid` ends all leaked sessions of one process, and nobody else's."""
 
-from __future__ import annotations
-
 import dataclasses
 from functools import partial
 

@@ -1,7 +1,5 @@
 """What `revoke` deletes by default, when a session may serve more than one hold."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

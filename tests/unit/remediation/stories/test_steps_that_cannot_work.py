@@ -1,7 +1,5 @@
 """No printed step deletes a key in vain: a waiting writer's, half a lock's, or one in motion."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped

@@ -1,7 +1,5 @@
 """A holder without keepalives is revoked only by name, and only after a question."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

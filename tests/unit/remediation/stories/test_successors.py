@@ -1,7 +1,5 @@
 """What a write spares beside its target: the successor, and keys that are no lock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

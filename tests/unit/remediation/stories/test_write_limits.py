@@ -1,7 +1,5 @@
 """--max and the quotas of `check --treat` bound what is deleted, whatever else is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for reconciling watch events with a later read of the keys."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A scan samples until the waits between holders have stood or ended, and no longer."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

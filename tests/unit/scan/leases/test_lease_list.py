@@ -1,7 +1,5 @@
 """How often the cluster's lease list is read."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the evidence about a lock's previous holds is true for any history."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import NamedTuple

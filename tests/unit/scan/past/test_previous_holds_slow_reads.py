@@ -1,7 +1,5 @@
 """Old revisions are left unread if reading them is slow, but not because of a few slow answers."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """No command gives an all-clear for what it did not examine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

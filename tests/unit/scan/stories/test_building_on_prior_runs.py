@@ -1,7 +1,5 @@
 """Tests for scans that build on prior runs, using a real history and the fake cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import uuid

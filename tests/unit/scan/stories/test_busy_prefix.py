@@ -1,7 +1,5 @@
 """Property test: a busy, healthy lock is never reported as a likely leak."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tests for a scan's duration estimate, its first report, and ending it early."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 

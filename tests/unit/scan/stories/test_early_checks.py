@@ -1,7 +1,5 @@
 """A check that comes a few seconds early warns all the same, except about a limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.scan.cron_jobs import CRON_S, CronJob

@@ -1,7 +1,5 @@
 """Tests for detecting an election candidate that waits behind its own key."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

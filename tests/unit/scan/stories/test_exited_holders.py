@@ -1,7 +1,5 @@
 """What a report says about a holder that an earlier run found, once its process may be gone."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests for overdue, dangling and ghost leases, and for normal churn that resembles them."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

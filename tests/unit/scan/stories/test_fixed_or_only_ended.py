@@ -1,7 +1,5 @@
 """A finding is fixed only if the problem was seen not to recur. Otherwise it has only ended."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 

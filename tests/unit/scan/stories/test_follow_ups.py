@@ -1,7 +1,5 @@
 """Commands that follow a scan reuse its proof, unless something has changed."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

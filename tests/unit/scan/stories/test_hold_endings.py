@@ -1,7 +1,5 @@
 """What scans, checks and `serve` say about how holds ended, and what they learn from it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

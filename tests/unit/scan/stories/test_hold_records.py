@@ -1,7 +1,5 @@
 """Randomized test that compares the history's hold statistics with what really happened."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random

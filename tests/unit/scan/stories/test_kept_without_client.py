@@ -1,7 +1,5 @@
 """Tests for keys that outlive their client because of leader changes or a missing lease."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

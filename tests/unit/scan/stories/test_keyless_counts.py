@@ -1,7 +1,5 @@
 """Every number of keyless leases in a report is a count that was true at its time."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import pairwise
 

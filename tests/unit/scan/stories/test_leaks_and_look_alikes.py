@@ -1,7 +1,5 @@
 """End-to-end leak scenarios and their healthy look-alikes on the fake cluster."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import partial
 from itertools import count

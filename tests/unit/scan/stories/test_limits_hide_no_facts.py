@@ -1,7 +1,5 @@
 """A setting changes the verdict, never the facts that a run collects and shows."""
 
-from __future__ import annotations
-
 import tempfile
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for clients that have died or lost track of their leases."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import product

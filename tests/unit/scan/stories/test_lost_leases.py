@@ -1,7 +1,5 @@
 """A product's registration is still recognized after it has lost its lease."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

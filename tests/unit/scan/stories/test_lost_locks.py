@@ -1,7 +1,5 @@
 """Tests for telling a lost lock (an expired lease) from a release or a revoke."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tests for memory use per lock: a scan of 100,000 locks must fit in 200 MB."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable, Iterator
 from io import TextIOBase

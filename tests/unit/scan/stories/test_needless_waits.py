@@ -1,7 +1,5 @@
 """Tests that a scan finishes as soon as more sampling cannot change the result."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ Property tests that the verdict cache and sample compaction never change a repor
 Each scenario runs twice, with and without the optimization.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any

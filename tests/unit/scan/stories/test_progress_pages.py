@@ -1,7 +1,5 @@
 """Tests for stall detection through a progress URL, using a real HTTP server."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import socket

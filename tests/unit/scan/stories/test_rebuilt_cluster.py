@@ -1,7 +1,5 @@
 """A rebuilt cluster uses its revisions again, so one key and create revision can recur."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Later runs judge what a scan saw of the sessions again, under their own settings."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

@@ -1,7 +1,5 @@
 """What the history has learned never hides a leak, and a leak that returns is counted."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from functools import partial

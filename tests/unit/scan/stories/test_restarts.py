@@ -1,7 +1,5 @@
 """A restart raises no alert, but repeated losses and waiters that are not kept alive do."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """A session that retries a lock waits: scripts spare its locks, but it is in no deadlock."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

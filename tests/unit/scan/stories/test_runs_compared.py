@@ -1,7 +1,5 @@
 """Tests for how findings persist, repeat and resolve across runs that share a history."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from pathlib import Path

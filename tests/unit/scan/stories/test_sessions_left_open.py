@@ -1,7 +1,5 @@
 """Tests for sessions that gave up on a lock and were then leaked, closed or reused."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

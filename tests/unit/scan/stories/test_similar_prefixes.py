@@ -1,7 +1,5 @@
 """Tests for an empty prefix, which usually means no lock is held but may be a typo."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from pathlib import Path

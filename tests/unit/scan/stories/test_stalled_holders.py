@@ -1,7 +1,5 @@
 """Tests for detecting holders that keep their lease alive but make no progress."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A busy mutex gets stuck after a scan has begun, while another lock keeps the scan running."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """A run that `--timeout` stops says how far it got, and suggests a timeout that will do."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A holder or a waiter that is not kept alive is reported as that, whatever comes after it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for queues with leaseless keys, dead waiters or synchronized keepalives."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.evidence.fact import Evidence

@@ -1,7 +1,5 @@
 """A recent release never excuses a new hold that is old enough for `check` to warn."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Notification text as chat services and mail servers receive it."""
 
-from __future__ import annotations
-
 import html
 import random
 import re

@@ -1,7 +1,5 @@
 """How `--notify` URLs are parsed into destinations."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 

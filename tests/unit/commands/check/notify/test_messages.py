@@ -1,7 +1,5 @@
 """What stands first in a mail, and what stands under each finding."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

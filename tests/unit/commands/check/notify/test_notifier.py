@@ -1,7 +1,5 @@
 """Sending notifications: history failures, several clusters and signals."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

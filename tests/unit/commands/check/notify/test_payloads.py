@@ -1,7 +1,5 @@
 """What webhooks and Alertmanager are told: every change of every finding."""
 
-from __future__ import annotations
-
 import json
 
 from jsonschema import Draft202012Validator

@@ -4,8 +4,6 @@ Three cron jobs on two clusters share a history, while holds, settings and failu
 Each mail is read as its recipient would read it, and compared with what really happened.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The first check after an upgrade takes over what 0.5.0 has told, under its digests."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import sqlite3

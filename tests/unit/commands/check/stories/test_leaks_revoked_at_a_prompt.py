@@ -1,7 +1,5 @@
 """After a person revokes a leak, the family's next leak is reported as quickly as the first."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

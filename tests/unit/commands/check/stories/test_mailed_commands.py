@@ -1,7 +1,5 @@
 """A mail's commands reach the check's history from a shell that lacks the check's variables."""
 
-from __future__ import annotations
-
 import os
 import pwd
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How many mails cron sends about one family, and how late, with `suspect_after = "2m"`."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

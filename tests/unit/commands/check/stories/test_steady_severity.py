@@ -1,7 +1,5 @@
 """A leak that blocks other locks stays CRITICAL, or each return to CRITICAL would page again."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How each output format of `check` reports unattended remediation."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The mail about a leak says why `check --treat` has not freed it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

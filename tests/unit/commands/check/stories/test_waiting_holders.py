@@ -1,7 +1,5 @@
 """What cron, webhooks and Prometheus report about locks whose holders wait for other locks."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """When `revoke` writes, and which locks and evidence it may use without being told to."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

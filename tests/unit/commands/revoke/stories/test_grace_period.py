@@ -1,7 +1,5 @@
 """A worker holds /v/orders and waits for the leaked /v/stock. Once unblocked, it may finish."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

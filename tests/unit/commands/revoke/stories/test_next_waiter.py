@@ -1,7 +1,5 @@
 """A waiter acquires the lock that `revoke` freed. It may release it, or be abandoned."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from functools import partial

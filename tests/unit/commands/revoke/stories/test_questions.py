@@ -1,7 +1,5 @@
 """Which questions `revoke` asks under a prefix, and in what order."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

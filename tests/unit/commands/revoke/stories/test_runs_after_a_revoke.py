@@ -1,7 +1,5 @@
 """What `revoke` leaves behind for later commands: release times and plan files."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

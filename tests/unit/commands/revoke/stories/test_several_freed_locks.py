@@ -1,7 +1,5 @@
 """The prompts and the next scan, when a person frees several locks one after another."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from functools import partial

@@ -1,7 +1,5 @@
 """When the grace period of a worker that holds /l/orders begins and ends, run by run."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """The record that a run stores in the history for later runs."""
 
-from __future__ import annotations
-
 from datetime import date
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Joining the successive runs of a continuous scan, and what carries over between them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

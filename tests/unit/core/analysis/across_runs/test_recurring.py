@@ -1,7 +1,5 @@
 """Findings that persist from prior runs."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.across_runs.recurring import RecurringFindings, identify_finding

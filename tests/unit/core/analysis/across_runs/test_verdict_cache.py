@@ -1,7 +1,5 @@
 """The verdict cache: which locks a check can skip, and for how long."""
 
-from __future__ import annotations
-
 import math
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Holds that ended during a run: their duration, and whether a client released them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The note on keys whose recognized kind overrides the configured one."""
 
-from __future__ import annotations
-
 from lockdoctor.core.locks.locks import Basis, Kind, Lock, Recipe
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.notes import KindNotApplied, find_unapplied_kinds

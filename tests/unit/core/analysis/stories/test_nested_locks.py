@@ -1,7 +1,5 @@
 """A key that blocks several queues is one finding, subject to its own lock's limits."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

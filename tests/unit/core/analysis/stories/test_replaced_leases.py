@@ -1,7 +1,5 @@
 """Detecting from watch events that a lease's last key moved to another lease."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

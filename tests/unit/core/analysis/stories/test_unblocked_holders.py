@@ -1,7 +1,5 @@
 """Which holders get a grace period after a wait, in checks of a fake cluster with one history."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

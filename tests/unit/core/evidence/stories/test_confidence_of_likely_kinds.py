@@ -1,7 +1,5 @@
 """A verdict's confidence is capped by how certain the key's kind is."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind

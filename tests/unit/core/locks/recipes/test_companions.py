@@ -1,7 +1,5 @@
 """A prompt deletes a holder's companion key with it, so no other key may count as one."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

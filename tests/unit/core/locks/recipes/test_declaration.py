@@ -1,7 +1,5 @@
 """Custom recipes: what they match and how they are validated."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Details about a lock's owner, extracted from the value of its key."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

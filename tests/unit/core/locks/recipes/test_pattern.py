@@ -1,7 +1,5 @@
 """Key patterns: parsing them, and splitting keys into placeholder values."""
 
-from __future__ import annotations
-
 import contextlib
 import string
 

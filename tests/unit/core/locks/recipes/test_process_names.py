@@ -1,7 +1,5 @@
 """Which values identify a single process."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

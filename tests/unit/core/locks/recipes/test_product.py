@@ -1,7 +1,5 @@
 """Mapping a key to its product, instance, role and owner, such as Patroni's leader pg2."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Built-in recipes, tested on the keys that each product writes and on near misses."""
 
-from __future__ import annotations
-
 import base64
 import json
 import uuid

@@ -6,8 +6,6 @@ Of locks that differ only in their names, one is analyzed (core/analysis/equival
 rule that reads something that they ignore fires for one lock, and stays silent beside similar ones.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.core.rules import lock_context

@@ -1,7 +1,5 @@
 """How a scan's screen uses the terminal's width and height."""
 
-from __future__ import annotations
-
 import string
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a scan shows of several findings, for a user who arrives long after the leak."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from itertools import product

@@ -1,7 +1,5 @@
 """Tests for the number of lookups spent on expiring waiters and keyless leases."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable

@@ -1,7 +1,5 @@
 """Tests for the number of lease lookups per scan. Lookups that include keys cost the most."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An incident is resolved when what it reported is gone, and not when its finding is absent."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 

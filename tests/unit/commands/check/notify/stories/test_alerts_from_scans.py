@@ -1,7 +1,5 @@
 """What cron mails about holds that end, return or are excused, from real scans."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

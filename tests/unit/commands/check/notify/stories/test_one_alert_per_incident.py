@@ -1,7 +1,5 @@
 """People get one alert per incident: one bug must not flood them, nor hide an outage."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The cap on a family's messages delays a finding, and a person's revoke lifts it."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """In random stories of one family, no finding goes unnamed for long, and mails do not flood."""
 
-from __future__ import annotations
-
 import math
 import random
 from functools import cache

@@ -1,7 +1,5 @@
 """The release step in the alerts about many leaked locks of one session."""
 
-from __future__ import annotations
-
 import pytest
 
 from lockdoctor.output.messages import steps

@@ -1,7 +1,5 @@
 """Thirteen products on one etcd: commands classify their keys correctly and never delete them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
