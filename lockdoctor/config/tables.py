@@ -1,7 +1,7 @@
 """Read the [[prefix]] and [[lock]] tables of lockdoctor.toml."""
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -35,7 +35,7 @@ from lockdoctor.options.parsers import did_you_mean
 UNNAMED_CLUSTER = ""
 """The `cluster` of a [[lock]] that applies only to runs against none of the [clusters.NAME]."""
 
-ClusterTables: TypeAlias = dict[str, tuple[ConfigTable, ...]]
+type ClusterTables = dict[str, tuple[ConfigTable, ...]]
 """The [[lock]] tables that apply to one cluster only, by its name."""
 
 

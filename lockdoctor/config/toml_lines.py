@@ -5,9 +5,9 @@ import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
-TomlPath: TypeAlias = Sequence[str | int]
+type TomlPath = Sequence[str | int]
 """Table keys and array indices, outermost first."""
 
 _LEXEME = re.compile(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -179,11 +179,11 @@ class History(Protocol):
         """Close the file or the connection."""
 
 
-ReadProgressPage: TypeAlias = "Callable[[str], Awaitable[PageSample]]"
+type ReadProgressPage = Callable[[str], Awaitable[PageSample]]
 """Fetches the URL on which a holder reports its progress. It may raise ProcessReadError."""
 
 
-ReadExpiryState: TypeAlias = "Callable[[MemberStatus], Awaitable[str | None]]"
+type ReadExpiryState = Callable[[MemberStatus], Awaitable[str | None]]
 """Returns a token that changes whenever any lease in the cluster expires; None if unavailable."""
 
 

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from contextlib import aclosing
-from typing import TypeAlias
 
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchGap
 from lockdoctor.core.interfaces import Clock
@@ -32,7 +31,7 @@ How many revisions each watcher reads, so that one round serves them all.
 A member sends a watcher 1,000 revisions every 100ms (syncWatchers in mvcc/watchable_store.go).
 """
 
-Uses: TypeAlias = set[tuple[LeaseId, Hold]]
+type Uses = set[tuple[LeaseId, Hold]]
 
 
 async def replay_history(connection: Connection, clock: Clock) -> Uses | None:

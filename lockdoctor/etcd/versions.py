@@ -2,11 +2,11 @@
 
 import re
 from collections.abc import Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec import Struct
 
-ReleaseLine: TypeAlias = tuple[int, int]
+type ReleaseLine = tuple[int, int]
 """A release line as (major, minor), such as (3, 5)."""
 
 

@@ -3,7 +3,6 @@
 import os
 import re
 from pathlib import Path
-from typing import TypeAlias
 from urllib.parse import quote, unquote, urlencode
 
 from lockdoctor.errors import ConfigError
@@ -88,7 +87,7 @@ class DatabaseAddress:
         return hash(self.full_url)
 
 
-HistoryLocation: TypeAlias = "Path | DatabaseAddress"
+type HistoryLocation = Path | DatabaseAddress
 
 _URL_SCHEME = re.compile(r"postgres(?:ql)?(?::|\+\w+:(?=//))")
 """The scheme of a libpq URL, or of a SQLAlchemy URL, which also names a driver."""

@@ -15,13 +15,13 @@ import threading
 import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeAlias, TypeVar, cast
+from typing import TypeVar, cast
 
 from msgspec import Struct
 
 from lockdoctor.errors import InputError, InputMissingError, InputTooLargeError
 
-FileName: TypeAlias = "str | os.PathLike[str]"
+type FileName = str | os.PathLike[str]
 
 KIB, MIB = 1 << 10, 1 << 20
 STDIN = "-"

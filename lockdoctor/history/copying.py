@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
@@ -31,7 +31,7 @@ MAX_COPY_S = 3600.0
 _as_json = json.JSONEncoder(default=bytes.hex).encode
 """Normalizes a row for hashing: SQLite and PostgreSQL return the same values in other types."""
 
-Tables: TypeAlias = "Mapping[str, Sequence[str]]"
+type Tables = Mapping[str, Sequence[str]]
 """Column names by table. Each table comes after those that its foreign keys refer to."""
 
 

@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import typer
 
 from lockdoctor.errors import ConfigError
 
-ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
+type ClusterNames = Callable[[Path | None], list[str]]
 """Returns the cluster names in a config file, or in the default file if given None."""
 
 SHELLS = ("bash", "zsh", "fish")

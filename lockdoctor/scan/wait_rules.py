@@ -6,7 +6,6 @@ none of `WAIT_RULES` returns a reason, or when its window ends.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -105,7 +104,7 @@ def expect_rewrites(outlook: Outlook) -> str | None:
     return "a holder may rewrite its key again" if is_short else None
 
 
-WaitRule: TypeAlias = Callable[[Outlook], str | None]
+type WaitRule = Callable[[Outlook], str | None]
 
 WAIT_RULES: tuple[WaitRule, ...] = (
     expect_release,

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from heapq import nsmallest
 from itertools import product
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -35,10 +35,10 @@ from lockdoctor.source.by_lint.session_map import Acquisition
 MAX_STACKS = 2
 """How many different stacks a lock shows."""
 
-_Span: TypeAlias = tuple[str, range]
+type _Span = tuple[str, range]
 """A file, and its lines that may run under a lock. Names cannot tell literals or methods apart."""
 
-_Frames: TypeAlias = tuple[CodePlace, ...]
+type _Frames = tuple[CodePlace, ...]
 
 
 def add_stacks(

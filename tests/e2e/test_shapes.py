@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -53,7 +53,7 @@ LIMIT = "--max-hold=20s"
 ALARMS = re.compile(r"deadlock|blocking|suspect|leaked|pile-up")
 """What the screen of `watch` says of findings."""
 
-Seen: TypeAlias = dict[str, list[set[str]]]
+type Seen = dict[str, list[set[str]]]
 """For each command, what each of its reports accused; for `watch`, the alarms on its screen."""
 
 

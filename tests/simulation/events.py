@@ -5,7 +5,6 @@ import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import TypeAlias
 from unittest import mock
 
 from msgspec.structs import replace
@@ -213,7 +212,7 @@ def _happened(event: LockEvent, truth: Truth, life: KeyLife) -> bool:
     )
 
 
-Moments: TypeAlias = Callable[[Truth, KeyLife], Sequence[float]]
+type Moments = Callable[[Truth, KeyLife], Sequence[float]]
 
 
 def _has_waited(truth: Truth, life: KeyLife) -> bool:

@@ -20,8 +20,8 @@ LINES = {"holder", "held since", "ended", "fixed", "changed", "keyless leases", 
 def _all_statements() -> set[Sentence]:
     enums: list[type[enum.Enum]] = [VerdictKind, Advice, Part, UndeterminedReason]
     members: set[Sentence] = {member for enum_type in enums for member in enum_type}
-    parts = {part for part in get_args(AnyPart) if part is not Part}
-    return members | parts | LINES | EVIDENCE_KINDS | set(get_args(Note))
+    parts = {part for part in get_args(AnyPart.__value__) if part is not Part}
+    return members | parts | LINES | EVIDENCE_KINDS | set(get_args(Note.__value__))
 
 
 def test_every_statement_has_predicate_or_exemption() -> None:

@@ -4,7 +4,7 @@ import enum
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -189,7 +189,7 @@ class FailedCheck(Struct, frozen=True, kw_only=True):
         return replace(self, reason=f"{self.reason}; {problem}")
 
 
-AnyCheckResult: TypeAlias = CheckResult | FailedCheck
+type AnyCheckResult = CheckResult | FailedCheck
 """The result of checking one cluster, whether or not the check could read it."""
 
 
@@ -232,5 +232,5 @@ class ClusterChecks(Struct, frozen=True, kw_only=True, dict=True):
         return replace(self, problems=(*self.problems, problem))
 
 
-CheckOutcome: TypeAlias = AnyCheckResult | ClusterChecks
+type CheckOutcome = AnyCheckResult | ClusterChecks
 """The result of one run of `check`, for one cluster or for several."""

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypeAlias, final
+from typing import final
 
 import grpc
 
@@ -25,7 +25,7 @@ IDLE_S = 0.2
 REQUEST_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 2.5
 
-Starter: TypeAlias = Callable[[LockClient, bytes], None]
+type Starter = Callable[[LockClient, bytes], None]
 """Starts a client's work on the lock with the given name."""
 
 

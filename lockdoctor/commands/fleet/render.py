@@ -1,7 +1,6 @@
 """Render the clusters that share a history, for a terminal and as HTML."""
 
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
-from typing import TypeAlias
 
 from msgspec.structs import replace
 from rich.console import RenderableType
@@ -46,7 +45,7 @@ ALL_CLUSTERS = "All clusters"
 SHARED_LOCKS_TITLE = "Locks with findings in several clusters"
 SHARED_CODE_TITLE = "Functions that leak sessions in several processes"
 
-Link: TypeAlias = Callable[[FleetCluster, "bytes | None"], "str | None"]
+type Link = Callable[[FleetCluster, "bytes | None"], "str | None"]
 """Returns the URL of a cluster, or of a lock in it; None if it has no page."""
 
 

@@ -9,7 +9,6 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -56,7 +55,7 @@ RETRY_S = 2.0
 MAX_KEPT_EVENTS = 1000
 """A watcher's events are dropped beyond this many, so that a long command takes no more memory."""
 
-Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[Cluster]]
+type Connect = Callable[[], AbstractAsyncContextManager[Cluster]]
 
 
 class ExpiryWatch:

@@ -2,7 +2,7 @@
 
 import enum
 from collections.abc import Iterator
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -85,7 +85,7 @@ class LocalFile(NamedTuple):
     location: str
 
 
-Subject: TypeAlias = ScanStep | LocalFile | str
+type Subject = ScanStep | LocalFile | str
 """What a check is about. A string is an endpoint, or a label such as "cluster"."""
 
 

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from importlib import resources
-from typing import TypeAlias
 from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
@@ -39,7 +38,7 @@ from lockdoctor.output.json.report import write_document
 from lockdoctor.output.json.schemas import schema_text
 from lockdoctor.output.json.values import Json, write_list
 
-Render: TypeAlias = Callable[[], bytes]
+type Render = Callable[[], bytes]
 
 MAX_CACHED_RESPONSES = 1000
 """Bounds the response cache, since a client can request any lock name."""

@@ -2,7 +2,6 @@
 
 import enum
 import re
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -54,7 +53,7 @@ class SourcePart(Struct, frozen=True):
     name: str
 
 
-AnyPart: TypeAlias = Part | ProcessPart | MetricsPart | SourcePart
+type AnyPart = Part | ProcessPart | MetricsPart | SourcePart
 
 
 @enum.unique

@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import attrgetter
 from random import Random
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from lockdoctor.core.locks.locks import Kind, LockKey
 from lockdoctor.core.model.prior_runs import RevisionTime
@@ -33,7 +33,7 @@ Suppose that `check` runs every minute, and a leaked lock's callers try it every
 period, the finding would be CRITICAL in only one check out of five.
 """
 
-EarlierWaiters: TypeAlias = Mapping[LockKey, int]
+type EarlierWaiters = Mapping[LockKey, int]
 """The waiters that gave up behind one holder, each with the last revision at which it was seen."""
 
 

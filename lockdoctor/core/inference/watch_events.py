@@ -1,7 +1,5 @@
 """The events that a watch on a prefix delivers."""
 
-from typing import TypeAlias
-
 from msgspec import Struct
 
 from lockdoctor.core.evidence.coverage import CoverageGapReason
@@ -43,4 +41,4 @@ class WatchProgress(Struct, frozen=True, kw_only=True):
     revision: int
 
 
-WatchEvent: TypeAlias = KeyPut | KeyDeleted | WatchGap | WatchProgress
+type WatchEvent = KeyPut | KeyDeleted | WatchGap | WatchProgress

@@ -3,7 +3,7 @@
 import enum
 import re
 import zlib
-from typing import NamedTuple, NewType, TypeAlias
+from typing import NamedTuple, NewType
 
 from msgspec import Struct
 
@@ -88,7 +88,7 @@ class FailedSample(Struct, frozen=True, kw_only=True):
     """A known reason, or an error message, which may quote the server."""
 
 
-Sample: TypeAlias = LeaseSample | LeaseNotFound
+type Sample = LeaseSample | LeaseNotFound
 
 
 def choose_lease_id(mark: int, original: LeaseId, at: float) -> LeaseId:

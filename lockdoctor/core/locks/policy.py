@@ -3,7 +3,7 @@
 import enum
 import math
 from functools import cached_property
-from typing import Annotated, Any, Literal, NamedTuple, TypeAlias, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, NamedTuple, get_origin, get_type_hints
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -23,7 +23,7 @@ Many jobs take longer, so exceeding this default does not prove a leak.
 DEFAULT_SUSPECT_AFTER_S = 3600.0
 """How long a lock without waiters may stay held before `check` warns about it."""
 
-Syntax: TypeAlias = Literal["time", "time or 0", "time or off", "count", "kind", "prefix", "url"]
+type Syntax = Literal["time", "time or 0", "time or off", "count", "kind", "prefix", "url"]
 """
 The kinds of value that a limit accepts.
 
@@ -155,7 +155,7 @@ LIMITS: dict[str, Limit] = {
     if get_origin(hint) is Annotated
 }
 
-Limits: TypeAlias = dict[str, Any]
+Limits = dict[str, Any]  # not a `type` statement, whose alias could not be called
 """The `Thresholds` fields that one table of lockdoctor.toml, or the command line, sets."""
 
 

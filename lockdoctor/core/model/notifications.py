@@ -5,7 +5,6 @@ All times are Unix timestamps on the wall clock, because several hosts may share
 """
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -184,7 +183,7 @@ class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The latest ones, oldest first. Set only in the record at `confirmed_revokes_scope`."""
 
 
-UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]
+type UpdateAlertRecord = Callable[[AlertRecord | None], AlertRecord]
 """Takes the stored record, if there is one, and returns its replacement."""
 
 

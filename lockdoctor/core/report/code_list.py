@@ -6,7 +6,6 @@ The list is only for display. It is no evidence, so it changes no status, and is
 
 import enum
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -23,7 +22,7 @@ MAX_SCAN_PLACES = 4
 MAX_STACK_FRAMES = 4
 """How many calls of a stack are shown."""
 
-FunctionId: TypeAlias = tuple[str, str, int]
+type FunctionId = tuple[str, str, int]
 """A function's file, name and first line. Methods of different types can share the first two."""
 
 

@@ -4,7 +4,6 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date
 from itertools import islice
-from typing import TypeAlias
 from urllib.parse import unquote_to_bytes
 
 from msgspec import Struct
@@ -186,7 +185,7 @@ def suggest_prefixes(prefix: bytes) -> tuple[bytes, ...]:
     return tuple(other for other in candidates if not other.startswith(prefix))
 
 
-Note: TypeAlias = (
+type Note = (
     AcceptanceWithoutEffect
     | CycleNote
     | EarlierKey

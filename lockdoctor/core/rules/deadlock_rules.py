@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -46,7 +46,7 @@ from lockdoctor.core.rules.wait_graph import (
 MAX_CYCLE_NOTES = 3
 """The maximum number of notes on cycles in which every hold is still within its limit."""
 
-QueuedSessions: TypeAlias = Mapping[LockId, Collection[LeaseId]]
+type QueuedSessions = Mapping[LockId, Collection[LeaseId]]
 """For each lock, the sessions that were seen queued behind its current hold."""
 
 

@@ -1,6 +1,6 @@
 """`Member`: the gRPC channel to one endpoint, with stubs for etcd's services."""
 
-from typing import Any, TypeAlias
+from typing import Any
 
 import grpc
 import grpc.aio
@@ -12,7 +12,7 @@ from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.connection.tls_relay import TlsRelay
 from lockdoctor.etcd.protos import build_stub
 
-Options: TypeAlias = "list[tuple[str, int | str]]"
+type Options = list[tuple[str, int | str]]
 """gRPC channel options, as (name, value) pairs."""
 
 MIN_KEEPALIVE_TIME_S = 10.0

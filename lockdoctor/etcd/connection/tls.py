@@ -2,7 +2,6 @@
 
 import os
 import ssl
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -10,7 +9,7 @@ from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.certificate import Validity, read_validity
 from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, provide_path, read_bytes, read_text
 
-PathName: TypeAlias = str | os.PathLike[str]
+type PathName = str | os.PathLike[str]
 
 SYSTEM_ROOTS = (
     "/etc/ssl/certs/ca-certificates.crt",

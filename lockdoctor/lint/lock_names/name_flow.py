@@ -8,7 +8,7 @@ the parameters of the helpers in between. Whatever it cannot follow can be any t
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from tree_sitter import Node
 
@@ -80,7 +80,7 @@ class _Slice(NamedTuple):
     items: tuple[Names, ...]
 
 
-_Value: TypeAlias = NamePattern | _Struct | _Slice
+type _Value = NamePattern | _Struct | _Slice
 """A Mutex stands for its name, and ANY_NAME for any unknown value."""
 
 

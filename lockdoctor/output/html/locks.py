@@ -4,7 +4,7 @@ import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from lockdoctor.core.formatting import and_more, count
 from lockdoctor.core.locks.locks import Kind, Lock
@@ -43,7 +43,7 @@ least MIN_MEMBERS.
 OPEN_FAMILIES = 8
 """A collapsed table shows this many rows, so that the findings below it stay in view."""
 
-LockTitleRenderer: TypeAlias = Callable[[Lock], str]
+type LockTitleRenderer = Callable[[Lock], str]
 """Renders the name of a lock, as plain text or as a link."""
 
 _HEADINGS = (
@@ -53,7 +53,7 @@ _HEADINGS = (
 )
 _OPTIONAL_HEADINGS = ("Usual", "Releases", "Kind", "Holder")
 
-_Parts: TypeAlias = list[tuple[LockReport, list[Lock]]]
+type _Parts = list[tuple[LockReport, list[Lock]]]
 """Locks, grouped by the report that covers them."""
 
 

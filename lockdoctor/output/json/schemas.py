@@ -14,7 +14,7 @@ The shorthand has these rules:
 import json
 import re
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import lockdoctor
 from lockdoctor.output.json.evidence_schemas import evidence_schema
@@ -31,7 +31,7 @@ SCHEMA_BY_COMMAND = {
 }
 """Maps commands to the names of their JSON schemas, where the two differ."""
 
-Schema: TypeAlias = dict[str, Any]
+type Schema = dict[str, Any]
 
 SCALAR_TYPES: dict[str, Schema] = {
     **{name: {"type": name} for name in ("string", "integer", "number", "boolean")},

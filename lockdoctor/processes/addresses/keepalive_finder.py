@@ -4,7 +4,7 @@ import re
 import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from lockdoctor.processes.addresses.pcap import Packet
 
@@ -58,10 +58,10 @@ MAX_CONNECTIONS = 100_000
 MAX_RETRANSMIT_BYTES = 1 << 20
 """A segment up to this far behind is a retransmission. Further back, it is a new connection."""
 
-Socket: TypeAlias = tuple[bytes, int]
+type Socket = tuple[bytes, int]
 """A packed IP address and a port."""
 
-Connection: TypeAlias = tuple[Socket, Socket]
+type Connection = tuple[Socket, Socket]
 
 
 class Segment(NamedTuple):

@@ -3,9 +3,9 @@
 import ipaddress
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
-IpAddress: TypeAlias = ipaddress.IPv4Address | ipaddress.IPv6Address
+type IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 class Socket(NamedTuple):

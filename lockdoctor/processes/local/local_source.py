@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
 from itertools import filterfalse
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -50,7 +49,7 @@ KNOWN_PROXIES = frozenset(
 )
 """Programs that receive keepalive replies only to pass them on, possibly to another host."""
 
-_Result: TypeAlias = LocalProcess | CoverageGap
+type _Result = LocalProcess | CoverageGap
 
 
 class LocalProcesses:

@@ -7,7 +7,7 @@ not have happened. Its result is UNKNOWN, and code must not assume either case.
 
 from collections import OrderedDict
 from collections.abc import Iterable
-from typing import NewType, Protocol, TypeAlias
+from typing import NewType, Protocol
 
 from msgspec import Struct
 
@@ -99,7 +99,7 @@ class OutcomeLine(
     """For a partial result, the keys that are known to have been deleted; otherwise None."""
 
 
-Line: TypeAlias = Intent | OutcomeLine
+type Line = Intent | OutcomeLine
 """One line of the journal. Each line is written separately."""
 
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -27,7 +26,7 @@ CATCH_UP_TIMEOUT_S = 2.0
 MAX_DATA_DIRECTORIES = 1000
 """The maximum number of directories in which the watcher keeps the first new plain-data key."""
 
-OnKeyDeleted: TypeAlias = Callable[[LockKey], None]
+type OnKeyDeleted = Callable[[LockKey], None]
 """Called with a leased key once it is deleted, or has moved to another lease."""
 
 

@@ -8,7 +8,6 @@ A call is named only if no healthy use of any session in the program could look 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -28,7 +27,7 @@ from lockdoctor.source.by_lint.leads import list_places
 from lockdoctor.source.by_lint.locate import NO_LINE, Program
 from lockdoctor.source.by_lint.session_map import SessionSite
 
-CodeAnswer: TypeAlias = LeakingCode | StillRunning | CodeUndecided
+CodeAnswer = LeakingCode | StillRunning | CodeUndecided
 
 _LEAKS_WHILE_RUNNING = frozenset({Cause.NEXT_ITERATION, Cause.DEFERRED_IN_LOOP})
 

@@ -5,7 +5,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import chain
 from random import Random
-from typing import TypeAlias
 
 from tests.e2e.real_life.checks import faults_of, findings
 from tests.e2e.real_life.runs import COMMANDS, Cut, in_pipe, on_terminal
@@ -14,7 +13,7 @@ from tests.e2e.real_life.scene import PREFIX, Scene
 AT_ONCE = 6
 """Concurrent runs. They mostly wait on etcd, but more would compete for CPU."""
 
-Job: TypeAlias = "partial[list[str]]"
+type Job = partial[list[str]]
 
 
 def scans(scene: Scene, times: int, at_once: int = AT_ONCE) -> list[str]:

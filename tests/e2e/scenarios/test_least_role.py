@@ -12,7 +12,6 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 
@@ -53,7 +52,7 @@ async def serve():
 asyncio.run(serve())
 """
 
-Runner: TypeAlias = Callable[..., Run]
+type Runner = Callable[..., Run]
 """Runs a command, given a user and the command's arguments."""
 
 DENIED = "leader, etcd version, alarms, member list"

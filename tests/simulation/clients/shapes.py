@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import permutations
 from random import Random
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeVar
 
 from tests.simulation.clients.layouts import Layout, acquire
 from tests.simulation.clients.locking import Client
@@ -21,8 +21,8 @@ ROUND_TRIP_S = 0.004
 """How long the key of a failed TryLock exists."""
 
 T = TypeVar("T")
-Resume: TypeAlias = Callable[[Any], None]
-Goroutine: TypeAlias = Generator[Callable[[Resume], object], Any, T]
+type Resume = Callable[[Any], None]
+type Goroutine[T] = Generator[Callable[[Resume], object], Any, T]
 """It blocks by yielding a function, which arranges for it to be resumed with a result."""
 
 

@@ -7,7 +7,7 @@ if it does not, and None if this world cannot decide it.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
@@ -115,9 +115,9 @@ class Claim:
         return first - NEAR_S, first + seconds + NEAR_S
 
 
-Sentence: TypeAlias = object
+type Sentence = object
 """A kind of statement: an evidence class, verdict kind, advice, coverage gap or name."""
-Predicate: TypeAlias = Callable[[Claim], bool | None]
+type Predicate = Callable[[Claim], bool | None]
 
 PREDICATES: dict[Sentence, Predicate] = {}
 

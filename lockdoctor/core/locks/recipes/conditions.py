@@ -3,7 +3,6 @@
 import enum
 import re
 from collections.abc import Callable, Mapping
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -135,7 +134,7 @@ class Beside(Struct, frozen=True):
     names: tuple[str, ...]
 
 
-Condition: TypeAlias = (
+type Condition = (
     OwnLease | HasLease | ValueIs | ValueBegins | JsonFields | JsonLease | NotConfigured
 )
 
