@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Iterable
 from datetime import date, datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from lockdoctor.config.connection import split_endpoints
 from lockdoctor.core.locks.actions import Action
@@ -15,8 +15,6 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.parsers import parse_bool
-
-_Member = TypeVar("_Member", bound=enum.Enum)
 
 
 def as_text(raw: Any) -> str:
@@ -103,7 +101,7 @@ def as_finding_verdict(raw: Any) -> VerdictKind:
     return _one_of(raw, (kind for kind in VerdictKind if kind not in HARMLESS_VERDICTS))
 
 
-def _one_of(raw: Any, members: Iterable[_Member]) -> _Member:
+def _one_of[E: enum.Enum](raw: Any, members: Iterable[E]) -> E:
     """Return the enum member with this value, ignoring case and accepting _ or spaces for -."""
     by_value = {member.value: member for member in members}
     name = re.sub(r"[\s_]+", "-", str(raw).strip().lower())

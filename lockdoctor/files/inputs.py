@@ -15,7 +15,7 @@ import threading
 import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar, cast
+from typing import cast
 
 from msgspec import Struct
 
@@ -64,8 +64,6 @@ ETCD_LOG = InputKind(
     "etcd log", 1 * MIB, per="line", allows_gzip=True, allows_stdin=True, errors="replace"
 )
 CAPTURE = InputKind("packet capture", 16 * MIB, per="packet", allows_gzip=True, allows_stdin=True)
-
-_Result = TypeVar("_Result")
 
 
 @dataclass
@@ -142,11 +140,11 @@ def preload_pipe(file: FileName | None, kind: InputKind) -> None:
         read_bytes(file, kind)
 
 
-def _within_pipe_timeout(work: Callable[[], _Result], file: FileName, kind: InputKind) -> _Result:
+def _within_pipe_timeout[T](work: Callable[[], T], file: FileName, kind: InputKind) -> T:
     """Open or read a file with `work`. Only a regular file is sure not to block."""
     if _pipe_timeout_s is None or os.path.isfile(file):  # noqa: PTH113  # never raises
         return work()
-    results: list[_Result] = []
+    results: list[T] = []
     errors: list[Exception] = []
 
     def run() -> None:

@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import TypeVar
 
 from lockdoctor.core.model.cached_verdicts import StoredCache
 from lockdoctor.core.model.hold_lengths import PastHold
@@ -34,7 +33,6 @@ SILENT_S = 1.0
 BACKOFF_S = 60.0
 """How long to avoid an unresponsive server. Each attempt delays every cluster in this process."""
 
-T = TypeVar("T")
 
 _unresponsive: dict[DatabaseAddress, tuple[float, str]] = {}
 """For each unresponsive server: when to try again, by time.monotonic(), and its last error."""
@@ -124,7 +122,7 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         """Delete one batch of the runs that have expired by the server's clock."""
         self._run_with_retry(lambda connection: delete_expired_runs(connection, DEFAULT_KEEP_S))
 
-    def _run_with_retry(self, operation: Callable[[PostgresConnection], T], mode: str = "") -> T:
+    def _run_with_retry[T](self, operation: Callable[[PostgresConnection], T], mode: str = "") -> T:
         """Run `operation` in a transaction. If the connection breaks, reconnect and retry once."""
         try:
             with self._connection.transaction(mode, wait_s=self._wait_s):

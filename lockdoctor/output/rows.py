@@ -255,7 +255,7 @@ def lock_rows(
     return rows
 
 
-def common_start(names: Sequence[AnyStr]) -> AnyStr:
+def common_start[AnyStr: (bytes, str)](names: Sequence[AnyStr]) -> AnyStr:
     """Return the longest text that all of one or more names start with."""
     first, last = min(names), max(names)
     pairs = enumerate(zip(first, last, strict=False))

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -27,7 +26,6 @@ from lockdoctor.remediation.plan.refusals import (
 
 READ_BACK_INTERVAL_S = 0.5
 
-_T = TypeVar("_T", bound=AnyTarget)
 
 Write = Callable[[Sequence[LockKey]], Awaitable[WriteResult]]
 """Sends one guarded transaction for a batch of keys."""
@@ -40,7 +38,7 @@ Returns None if the answer cannot be known, because the key's client has changed
 """
 
 
-class GuardedWriter(Generic[_T]):
+class GuardedWriter[T: AnyTarget]:
     """
     Performs and journals the writes of one action, tracking the keys written and time taken.
 
@@ -48,9 +46,9 @@ class GuardedWriter(Generic[_T]):
     unclear, the keys are read back instead.
     """
 
-    def __init__(self, context: RemediationContext, target: _T) -> None:
+    def __init__(self, context: RemediationContext, target: T) -> None:
         self.context = context
-        self.target: _T = target
+        self.target: T = target
         self.written_keys: list[bytes] = []
         """The keys that are known to have been written or deleted."""
         self._was_read_back = False
@@ -69,7 +67,7 @@ class GuardedWriter(Generic[_T]):
         result: Result,
         changed: tuple[Drift, ...] = (),
         failure: FailureReason | None = None,
-    ) -> ActionResult[_T]:
+    ) -> ActionResult[T]:
         """Build the action's result, with the timing of the writes so far."""
         began_at = self._first_asked_at
         took_s = 0.0 if began_at is None else max(0.0, self._last_answered_at - began_at)
@@ -88,7 +86,7 @@ class GuardedWriter(Generic[_T]):
 
     async def write_guarded(
         self, write: Write, keys: Sequence[LockKey], is_applied: IsApplied
-    ) -> ActionResult[_T]:
+    ) -> ActionResult[T]:
         """
         Apply a guarded write to all keys in batches, and stop at the first batch that fails.
 
@@ -114,7 +112,7 @@ class GuardedWriter(Generic[_T]):
 
     async def read_back(
         self, write_result: WriteResult, is_applied: Callable[[], Awaitable[bool | None]]
-    ) -> ActionResult[_T] | None:
+    ) -> ActionResult[T] | None:
         """
         Read etcd to learn the outcome of a write that got an error or no response.
 
@@ -151,7 +149,7 @@ class GuardedWriter(Generic[_T]):
             await clock.sleep(READ_BACK_INTERVAL_S)
         return self.build_result(Result.UNKNOWN, failure=write_result.error_message)
 
-    async def run_cancelable(self, step: Awaitable[ActionResult[_T]]) -> ActionResult[_T]:
+    async def run_cancelable(self, step: Awaitable[ActionResult[T]]) -> ActionResult[T]:
         """Await a step that writes; if a second signal cancels it, return an UNKNOWN result."""
         try:
             return await step
@@ -159,8 +157,8 @@ class GuardedWriter(Generic[_T]):
             return self.build_result(Result.UNKNOWN, failure=Failure(FailureKind.CUT_OFF))
 
     async def run_journaled(
-        self, intent: Intent, act: Callable[[], Awaitable[ActionResult[_T]]]
-    ) -> ActionResult[_T]:
+        self, intent: Intent, act: Callable[[], Awaitable[ActionResult[T]]]
+    ) -> ActionResult[T]:
         """
         Write the intent to the journal, run the action, and write its outcome.
 
@@ -187,7 +185,7 @@ class GuardedWriter(Generic[_T]):
             return replace(result, unrecorded=str(error))
         return result
 
-    def _build_rejected_result(self, write_result: WriteResult) -> ActionResult[_T]:
+    def _build_rejected_result(self, write_result: WriteResult) -> ActionResult[T]:
         """Build the result of a write that etcd rejected with an error and did not apply."""
         is_full = write_result.outcome is WriteOutcome.FULL
         failure = (
@@ -199,7 +197,7 @@ class GuardedWriter(Generic[_T]):
 
     async def _explain_unapplied_write(
         self, batch: Sequence[LockKey], *, is_last: bool
-    ) -> ActionResult[_T]:
+    ) -> ActionResult[T]:
         """Re-read a batch whose guard failed or whose lease is gone, and report what changed."""
         try:
             current = await read_keys(self.context.key_writer, (key.key for key in batch))

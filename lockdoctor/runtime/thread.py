@@ -6,14 +6,11 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from lockdoctor.errors import ProcessReadError
 
-T = TypeVar("T")
 
-
-async def run_in_thread(work: Callable[[], T], *, until: float, timeout_message: str = "") -> T:
+async def run_in_thread[T](work: Callable[[], T], *, until: float, timeout_message: str = "") -> T:
     """
     Run `work` in a daemon thread and return its result, or re-raise its exception.
 

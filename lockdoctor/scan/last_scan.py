@@ -3,7 +3,7 @@
 import contextlib
 import dataclasses
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -24,10 +24,8 @@ if TYPE_CHECKING:
     from lockdoctor.options.run import SetupFlags
     from lockdoctor.scan.prepare import Run
 
-_Flags = TypeVar("_Flags", bound="SetupFlags")
 
-
-def repeat_last_scan(run: Run[_Flags]) -> Run[_Flags] | None:
+def repeat_last_scan[F: "SetupFlags"](run: Run[F]) -> Run[F] | None:
     """
     Give the run the prefixes and limit flags of this cluster's last scan, and tell the user.
 

@@ -7,7 +7,6 @@ import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -55,17 +54,12 @@ from lockdoctor.options.run import (
 from lockdoctor.runtime.terminal import print_message, read_password
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
-_Flags_co = TypeVar("_Flags_co", bound=SetupFlags, covariant=True)
-_LockFlags = TypeVar("_LockFlags", bound=LockFlags)
-_PrefixFlags = TypeVar("_PrefixFlags", bound=PrefixFlags)
-_Flags = TypeVar("_Flags", bound=SetupFlags)
-
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Run(Generic[_Flags_co]):
+class Run[F: SetupFlags]:
     """What one command needs to scan one cluster. `prepare_run` builds it."""
 
-    flags: _Flags_co
+    flags: F
     mode: ScanMode
     config: Config
     """The config, with only the [[lock]] tables that apply to this cluster."""
@@ -171,14 +165,14 @@ def load_config(flags: ConnectionFlags) -> Config:
     return read_config(find_config(flags.config, os.environ))
 
 
-def prepare_run(
-    flags: _Flags,
+def prepare_run[F: SetupFlags](
+    flags: F,
     mode: ScanMode,
     config: Config,
     *,
     warn: Callable[[str], None] = print_message,
     may_ask: bool = True,
-) -> Run[_Flags]:
+) -> Run[F]:
     """
     Combine the flags, the environment and the config file into a run of one cluster.
 
@@ -202,7 +196,7 @@ def prepare_run(
     )
 
 
-def _drop_unusable_history(flags: _Flags, config: Config) -> _Flags:
+def _drop_unusable_history[F: SetupFlags](flags: F, config: Config) -> F:
     """
     Return the flags of a read-only command, without the monitor's history if it is unusable here.
 
@@ -226,9 +220,9 @@ def with_revoke_settings(policy: Policy) -> Policy:
     return replace(policy, longer_limit_wins=True, min_deadlock_s=MIN_WAIT_AGE_S)
 
 
-def prepare_interactive_run(
-    flags: _LockFlags, mode: ScanMode, config: Config, verb: str
-) -> Run[_LockFlags]:
+def prepare_interactive_run[F: LockFlags](
+    flags: F, mode: ScanMode, config: Config, verb: str
+) -> Run[F]:
     """
     Prepare a run that displays locks, defaulting to all keys if no prefix is given.
 
@@ -243,7 +237,7 @@ def prepare_interactive_run(
     return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)
 
 
-def default_to_all_keys(flags: _PrefixFlags, config: Config) -> _PrefixFlags:
+def default_to_all_keys[F: PrefixFlags](flags: F, config: Config) -> F:
     """Select all keys for a monitoring command if its config has settings, but no prefixes."""
     # An empty config does not count: that is what <(sops -d FILE) yields when it fails.
     has_settings = config.connection or config.clusters or config.tables or config.history
@@ -281,7 +275,7 @@ _SINGLE_CLUSTER_FLAGS = (
 """The flags that cannot be combined with --all-clusters."""
 
 
-def split_by_cluster(flags: _Flags, config: Config) -> dict[str, _Flags]:
+def split_by_cluster[F: SetupFlags](flags: F, config: Config) -> dict[str, F]:
     """
     Return the flags for each cluster of --all-clusters, by its name.
 

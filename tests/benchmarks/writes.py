@@ -5,7 +5,6 @@ import contextlib
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from lockdoctor.core.locks.leases import LeaseId
 from tests.support.etcd.connections import writing
@@ -21,9 +20,6 @@ LOCK_TTL_S = 600
 
 PUTS_PER_TXN = 100
 """Puts per transaction. etcd allows 128."""
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 def grant_leases(address: str, count: int) -> list[LeaseId]:
@@ -178,7 +174,7 @@ def join_queue(address: str, name: bytes, count: int) -> None:
     asyncio.run(join())
 
 
-async def _run_concurrently(
+async def _run_concurrently[Item, Result](
     act: Callable[[Item], Awaitable[Result]], items: Iterable[Item]
 ) -> list[Result]:
     """Run `act` on each item with bounded concurrency. Results are unordered."""

@@ -3,9 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 PAUSE_S = 0.02
 
@@ -18,6 +16,6 @@ async def eventually(condition: Callable[[], bool], *, within_s: float) -> None:
         await asyncio.sleep(PAUSE_S)
 
 
-def run(coroutine: Coroutine[Any, Any, T], *, within_s: float | None = None) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T], *, within_s: float | None = None) -> T:
     """Run a coroutine. Give no limit on the fake clock: pytest's timeout ends a test that hangs."""
     return asyncio.run(asyncio.wait_for(coroutine, within_s))

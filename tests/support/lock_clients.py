@@ -12,16 +12,14 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import TypeVar, final
+from typing import final
 
 PYTHON_LOCK = Path(__file__).parent / "clients" / "python_lock.py"
 STOP_TIMEOUT_S = 10.0
 EVENT_TIMEOUT_S = 30.0
 
-T = TypeVar("T")
 
-
-def eventually(condition: Callable[[], T], *, within_s: float) -> T:
+def eventually[T](condition: Callable[[], T], *, within_s: float) -> T:
     """
     Poll a condition until it returns a truthy value, and return that value.
 

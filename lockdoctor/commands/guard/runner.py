@@ -7,7 +7,6 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -68,8 +67,6 @@ from lockdoctor.source.tree import Holder, RunLimit
 
 DEFAULT_PREFIX = "/guard/"
 """The value of ETCD_PREFIX with --start-etcd, if no prefix was given."""
-
-_Result = TypeVar("_Result")
 
 
 def run_guard(flags: GuardFlags) -> int:
@@ -250,12 +247,12 @@ def _build_request(
     )
 
 
-def _run_connected(
-    settings: ConnectionSettings, work: Callable[[Cluster, SystemClock], Awaitable[_Result]]
-) -> _Result:
+def _run_connected[T](
+    settings: ConnectionSettings, work: Callable[[Cluster, SystemClock], Awaitable[T]]
+) -> T:
     """Run `work` on a new connection, which cannot suffer from what the command did to etcd."""
 
-    async def connected() -> _Result:
+    async def connected() -> T:
         clock = SystemClock()
         async with await connect(settings, clock) as cluster:
             return await work(cluster, clock)

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TextIO, TypeVar
+from typing import TextIO
 
 from rich.console import RenderableType
 from rich.text import Text
@@ -56,8 +56,6 @@ SEVERITY_TONES = {
 }
 
 _EXPORT_HINT = "`lockdoctor history export` lists them all"
-
-Row = TypeVar("Row")
 
 
 def stored_status(finding: StoredFinding) -> str:
@@ -276,7 +274,7 @@ def _summary(subject: bytes, stored: Stored) -> str:
     return f"{display_name(subject)}: {', '.join(parts)}{where}"
 
 
-def _newest_rows(rows: Iterable[Row], timestamp: Callable[[Row], float]) -> list[Row]:
+def _newest_rows[Row](rows: Iterable[Row], timestamp: Callable[[Row], float]) -> list[Row]:
     """Return the newest MAX_ROWS rows, newest first."""
     return sorted(rows, key=timestamp, reverse=True)[:MAX_ROWS]
 

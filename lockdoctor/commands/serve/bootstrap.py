@@ -4,7 +4,6 @@ import os
 import time
 from collections.abc import Callable
 from functools import cache, lru_cache, partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -33,8 +32,6 @@ HISTORY_CACHE_S = 30.0
 
 HISTORY_BUSY_TIMEOUT_S = 0.5
 """How long a page request waits for a locked history."""
-
-_Result = TypeVar("_Result")
 
 
 def make_config_reader(flags: ServeFlags) -> Callable[[], Config]:
@@ -84,7 +81,7 @@ def _comparison_key(run: Run[ServeFlags], request: ScanRequest) -> object:
     return run.settings, run.history, run.user_flags, replace(request, is_viewed=None)
 
 
-def _cache_briefly(read: Callable[..., _Result]) -> Callable[..., _Result]:
+def _cache_briefly[T](read: Callable[..., T]) -> Callable[..., T]:
     """Cache results for HISTORY_CACHE_S. Pages refresh every few seconds, but runs take minutes."""
     cached = lru_cache(maxsize=4)(lambda _period, *arguments: read(*arguments))
     return lambda *arguments: cached(time.monotonic() // HISTORY_CACHE_S, *arguments)
@@ -99,9 +96,9 @@ def _load_lock_history(
     return _read_history(run, clock, read) or LockHistory()
 
 
-def _read_history(
-    run: Run[ServeFlags], clock: SystemClock, read: Callable[[HistoryReader], _Result]
-) -> _Result | None:
+def _read_history[T](
+    run: Run[ServeFlags], clock: SystemClock, read: Callable[[HistoryReader], T]
+) -> T | None:
     """Return what `read` finds in the history; None if that is disabled or unreadable."""
     if run.history is None:
         return None

@@ -10,7 +10,7 @@ import math
 from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -88,10 +88,7 @@ class KeySightings(Struct, frozen=True, kw_only=True):
     """The latest time at which the key is known not to have held the lock yet, if any."""
 
 
-HoldT = TypeVar("HoldT", bound=KeySightings)
-
-
-def merge_sightings(hold: HoldT, other: KeySightings) -> HoldT:
+def merge_sightings[H: KeySightings](hold: H, other: KeySightings) -> H:
     """Return `hold` with its first and last sightings extended to cover those of `other`."""
     held_at = [hold.held_first_answered_at, other.held_first_answered_at]
     return replace(

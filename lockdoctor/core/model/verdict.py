@@ -3,7 +3,7 @@
 import enum
 from collections.abc import Sequence
 from datetime import date
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,8 +11,6 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import KnownKind, LockId
-
-E = TypeVar("E", bound=Evidence)
 
 RESTART_COST = "which interrupts its other work"
 """Follows any advice to restart a process. The same process may be running a healthy long job."""
@@ -479,7 +477,7 @@ class Verdict(Struct, frozen=True, kw_only=True):
         return replace(self, evidence=(*self.evidence, *evidence))
 
 
-def first_evidence(verdicts: Sequence[Verdict], kind: type[E]) -> E | None:
+def first_evidence[E: Evidence](verdicts: Sequence[Verdict], kind: type[E]) -> E | None:
     """
     Return the first evidence of the given type in any of the verdicts, or None.
 

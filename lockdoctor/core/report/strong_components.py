@@ -1,12 +1,9 @@
 """Find the strongly connected components of a directed graph, with Tarjan's algorithm."""
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from typing import Generic, TypeVar
-
-N = TypeVar("N", bound=Hashable)
 
 
-def find_strong_components(edges: Mapping[N, Sequence[N]]) -> list[list[N]]:
+def find_strong_components[N: Hashable](edges: Mapping[N, Sequence[N]]) -> list[list[N]]:
     """
     Return the strongly connected components of a directed graph, sinks first.
 
@@ -23,7 +20,7 @@ def find_strong_components(edges: Mapping[N, Sequence[N]]) -> list[list[N]]:
     return components
 
 
-class _Tarjan(Generic[N]):
+class _Tarjan[N: Hashable]:
     """One run of Tarjan's algorithm."""
 
     def __init__(self, edges: Mapping[N, Sequence[N]]) -> None:

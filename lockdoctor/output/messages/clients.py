@@ -1,7 +1,7 @@
 """The client processes in a report, and their names for the Holder and Code lines."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, ProcessReport
@@ -16,8 +16,6 @@ from lockdoctor.core.report.code_list import ListedPlace
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.suggested_commands import quote_word
-
-T = TypeVar("T")
 
 HOLDER, LOG = "Holder", "Log"
 
@@ -125,7 +123,7 @@ def list_evidence(finding: Finding) -> Sequence[Evidence]:
     return [fact for verdict in own for fact in verdict.evidence]
 
 
-def collect_evidence(finding: Finding, kind: type[T]) -> list[T]:
+def collect_evidence[T](finding: Finding, kind: type[T]) -> list[T]:
     """Return the evidence of one type from a finding and the other verdicts of its lock."""
     return [fact for fact in list_evidence(finding) if type(fact) is kind]
 

@@ -16,13 +16,11 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
 from lockdoctor.runtime.program import find_python
-
-T = TypeVar("T")
 
 MAX_MEMORY_BYTES = 700 << 20
 """The child's address space. With its parent, it stays under 1 GB. macOS ignores this limit."""
@@ -46,7 +44,7 @@ _START_CHILD = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import 
 _LOG = logging.getLogger(__name__)
 
 
-class ChildOutput(Struct, Generic[T], frozen=True):
+class ChildOutput[T](Struct, frozen=True):
     """What a generator yielded, and why it did not finish."""
 
     results: list[T]
@@ -54,7 +52,9 @@ class ChildOutput(Struct, Generic[T], frozen=True):
     """The rest of a sentence, such as `ran out of time`; empty if the generator finished."""
 
 
-def run_isolated(work: Callable[[], Iterable[T]], has_time: Callable[[], bool]) -> ChildOutput[T]:
+def run_isolated[T](
+    work: Callable[[], Iterable[T]], has_time: Callable[[], bool]
+) -> ChildOutput[T]:
     """
     Return what a generator yields in a child process. After a failure, that is a part of it.
 

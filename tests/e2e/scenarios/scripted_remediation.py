@@ -11,7 +11,6 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from lockdoctor.core.interfaces import KeyWriter, StopRequest
 from lockdoctor.core.locks.actions import Action, WriteResult
@@ -29,7 +28,6 @@ from lockdoctor.remediation.plan.serialization import parse_plan
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected
 
-T = TypeVar("T")
 Hook = Callable[[str], Awaitable[None]]
 
 
@@ -72,7 +70,7 @@ class SteeredKeyWriter:
         """Revoke a lease."""
         return await self._with_hooks("revoke", self._key_writer.revoke(lease_id))
 
-    async def _with_hooks(self, step: str, work: Awaitable[T]) -> T:
+    async def _with_hooks[T](self, step: str, work: Awaitable[T]) -> T:
         await self.before(step)
         result = await work
         await self.after(step)

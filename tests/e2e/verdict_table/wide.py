@@ -5,7 +5,7 @@ import re
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tests.e2e.verdict_table.cases import CASES
 from tests.e2e.verdict_table.harness import CHECKS_MIN, STAGGER_S, Bench, Machine
@@ -18,7 +18,6 @@ FLAG_LIMIT = "10m"
 MAX_ROWS_AT_ONCE = 7
 """More would starve the etcd servers of a machine with two cores."""
 
-_T = TypeVar("_T")
 
 PROGRAMS = {
     row: case.program for row, case in CASES.items() if not (case.config or case.earlier_jobs_min)
@@ -69,7 +68,7 @@ def read_cron_line(endpoint: str) -> tuple[str, ...]:
     return parse_in_shell(line.replace("--config /srv/lockdoctor.toml", scope))
 
 
-def run_in_turns(observe: Callable[[str], _T]) -> dict[str, Future[_T]]:
+def run_in_turns[T](observe: Callable[[str], T]) -> dict[str, Future[T]]:
     """Observe every row, a few at a time, and return the finished future of each."""
     futures = {}
     with ThreadPoolExecutor(MAX_ROWS_AT_ONCE) as pool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import permutations
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.simulation.clients.layouts import Layout, acquire
 from tests.simulation.clients.locking import Client
@@ -20,7 +20,6 @@ LONG_JOBS = ("backup", "reindex")
 ROUND_TRIP_S = 0.004
 """How long the key of a failed TryLock exists."""
 
-T = TypeVar("T")
 type Resume = Callable[[Any], None]
 type Goroutine[T] = Generator[Callable[[Resume], object], Any, T]
 """It blocks by yielding a function, which arranges for it to be resumed with a result."""

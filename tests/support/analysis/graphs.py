@@ -1,12 +1,9 @@
 """Brute-force graph algorithms, used as references in property tests."""
 
 from collections.abc import Collection, Hashable
-from typing import TypeVar
-
-N = TypeVar("N", bound=Hashable)
 
 
-def mutually_reachable(edges: Collection[tuple[N, N]]) -> list[set[N]]:
+def mutually_reachable[N: Hashable](edges: Collection[tuple[N, N]]) -> list[set[N]]:
     """Return the strongly connected components that contain a cycle."""
     nodes = {node for edge in edges for node in edge}
     reach = {node: reach_from(node, edges) for node in nodes}
@@ -18,7 +15,7 @@ def mutually_reachable(edges: Collection[tuple[N, N]]) -> list[set[N]]:
     return components
 
 
-def reach_from(node: N, edges: Collection[tuple[N, N]]) -> set[N]:
+def reach_from[N: Hashable](node: N, edges: Collection[tuple[N, N]]) -> set[N]:
     """Return the nodes reachable from `node` over at least one edge."""
     reached: set[N] = set()
     pending = [node]
