@@ -4,6 +4,8 @@ import dataclasses
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any, NamedTuple
 
+lazy from lockdoctor.options.cluster import ConnectionFlags  # rarely needed
+
 _GLOBAL_FLAGS = frozenset({"--debug", "--verbose", "-v"})
 """Flags that every command accepts, and that `main` handles itself."""
 
@@ -91,8 +93,6 @@ def _sets_only_connection(args: Sequence[str]) -> bool:
 
 def _connection_options() -> set[str]:
     """Return the connection options that take a value."""
-    from lockdoctor.options.cluster import ConnectionFlags  # rarely needed
-
     options = (field.metadata["typer"] for field in dataclasses.fields(ConnectionFlags))
     # typer stores the first name of an annotated option as its default.
     return {option.default for option in options if option.metavar}

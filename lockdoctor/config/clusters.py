@@ -15,6 +15,7 @@ from lockdoctor.config.tables import UNNAMED_CLUSTER
 from lockdoctor.core.locks.policy import ConfigTable
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.cluster import ConnectionFlags
+lazy from lockdoctor.etcd.connection.endpoints import LOOPBACK, parse_endpoint  # loads grpc
 
 
 def select_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> Config:
@@ -149,8 +150,6 @@ def _share_a_member(first: ConnectionValues, second: ConnectionValues) -> bool:
 
 def list_addresses(values: ConnectionValues) -> set[str]:
     """Return a connection's members as HOST:PORT, or the domain that lists them."""
-    from lockdoctor.etcd.connection.endpoints import LOOPBACK, parse_endpoint  # noqa: PLC0415  # loads grpc
-
     if "discovery_srv" in values:
         return {f"{values.get('discovery_srv_name', '')}@{values['discovery_srv']}"}
     addresses = set()

@@ -15,6 +15,7 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.parsers import parse_bool
+lazy from lockdoctor.runtime.http_client import parse_address  # rarely needed, and slow to import
 
 
 def as_text(raw: Any) -> str:
@@ -135,8 +136,6 @@ def as_prefix(raw: Any) -> bytes:
 
 def as_url(raw: Any) -> str:
     """Return an http or https URL. The error never echoes it, since it may contain secrets."""
-    from lockdoctor.runtime.http_client import parse_address  # noqa: PLC0415  # rarely needed, and slow to import
-
     try:
         parse_address(as_text(raw), "progress_url")
     except ConfigError:

@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -23,11 +23,8 @@ from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.sources import select_sources
 from lockdoctor.output.messages.suggested_commands import prefix_argument
 from lockdoctor.runtime.program import PROGRAM, name_program
-
-if TYPE_CHECKING:
-    from lockdoctor.config.file import Config
-    from lockdoctor.etcd.connection.settings import ConnectionSettings
-
+lazy from lockdoctor.config.file import Config
+lazy from lockdoctor.etcd.connection.settings import ConnectionSettings
 
 _ETCDCTL_SETTINGS = (
     *("endpoints", "cacert", "cert", "key", "user"),

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, tzinfo
 
 import humanize
+lazy from rich.cells import cell_len  # nearly all names are plain
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, hex_id
 from lockdoctor.core.locks.locks import Lock
@@ -265,8 +266,6 @@ def _is_printable_ascii(text: str) -> bool:
 
 def _has_width(char: str) -> bool:
     """Return whether a character occupies a terminal column; a lone combining mark does not."""
-    from rich.cells import cell_len  # noqa: PLC0415  # nearly all names are plain
-
     return cell_len(char) > 0
 
 

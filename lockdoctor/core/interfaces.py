@@ -2,26 +2,24 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
 
 from lockdoctor.core.evidence.coverage import Stage
-
-if TYPE_CHECKING:
-    from lockdoctor.core.analysis.live_events import LockEvent
-    from lockdoctor.core.inference.watch_events import WatchEvent
-    from lockdoctor.core.locks.actions import WriteResult
-    from lockdoctor.core.locks.alarms import ClusterAlarm
-    from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
-    from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
-    from lockdoctor.core.locks.plain_keys import MayMatter
-    from lockdoctor.core.locks.progress_page import PageSample
-    from lockdoctor.core.model.cached_verdicts import StoredCache
-    from lockdoctor.core.model.hold_lengths import PastHold
-    from lockdoctor.core.model.prior_runs import HistoryQuery, PriorRuns
-    from lockdoctor.core.model.run_record import RunRecord
-    from lockdoctor.core.report.report import Report
+lazy from lockdoctor.core.analysis.live_events import LockEvent
+lazy from lockdoctor.core.inference.watch_events import WatchEvent
+lazy from lockdoctor.core.locks.actions import WriteResult
+lazy from lockdoctor.core.locks.alarms import ClusterAlarm
+lazy from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
+lazy from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
+lazy from lockdoctor.core.locks.plain_keys import MayMatter
+lazy from lockdoctor.core.locks.progress_page import PageSample
+lazy from lockdoctor.core.model.cached_verdicts import StoredCache
+lazy from lockdoctor.core.model.hold_lengths import PastHold
+lazy from lockdoctor.core.model.prior_runs import HistoryQuery, PriorRuns
+lazy from lockdoctor.core.model.run_record import RunRecord
+lazy from lockdoctor.core.report.report import Report
 
 
 class MemberStatus(Struct, frozen=True, kw_only=True):

@@ -21,6 +21,7 @@ from lockdoctor.history.database.sqlite import (
     read_format,
     translating_errors,
 )
+lazy from lockdoctor.history.database import postgres  # optional extra
 
 COPY_WAIT_S = 5.0
 """How long a copy waits for another run's write lock."""
@@ -127,8 +128,6 @@ def _read_format(place: HistoryLocation) -> int:
     with suppress(HistoryError):
         if isinstance(place, Path):
             return read_format(place, COPY_WAIT_S)
-        from lockdoctor.history.database import postgres  # noqa: PLC0415  # optional extra
-
         with closing(postgres.connect_read_only(place, 0)) as database:
             return postgres.read_schema_version(database)
     return 0
@@ -155,8 +154,6 @@ def _open_database(place: HistoryLocation, *, only_reads: bool = False) -> Itera
         with closing(connection), translating_errors(place):
             yield _Database(connection=connection, rows=connection.execute, begin=begin)
         return
-    from lockdoctor.history.database import postgres  # noqa: PLC0415  # optional extra
-
     kind = "ISOLATION LEVEL REPEATABLE READ" + " READ ONLY" * only_reads
     # Rows are copied as they are, so the source needs the current schema too.
     database = (

@@ -3,13 +3,11 @@
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from lockdoctor.errors import ConfigError, format_install_hint
 from lockdoctor.lint.source_files import read_sources
-
-if TYPE_CHECKING:
-    from lockdoctor.lint.findings import LintReport
+lazy from lockdoctor.lint.engine import lint_sources  # needs the extra
+lazy from lockdoctor.lint.findings import LintReport
 
 
 def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
@@ -23,8 +21,7 @@ def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
         ConfigError: A path cannot be read, or tree-sitter is not installed.
     """
     with require_extra():
-        from lockdoctor.lint.engine import lint_sources  # noqa: PLC0415  # an extra
-    return lint_sources(read_sources(paths), notes=notes)
+        return lint_sources(read_sources(paths), notes=notes)
 
 
 @contextmanager

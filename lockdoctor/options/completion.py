@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import typer
+lazy from typer.completion import get_completion_script  # type: ignore[attr-defined]  # rarely needed
 
 from lockdoctor.errors import ConfigError
 
@@ -67,8 +68,6 @@ def completion_script(words: list[str], variable: str) -> str:
     Args:
         variable: The environment variable with which the script asks for completions.
     """
-    from typer.completion import get_completion_script  # type: ignore[attr-defined]  # noqa: PLC0415  # rarely needed
-
     if len(words) != 1 or words[0] not in SHELLS:
         raise ConfigError(
             "Name one shell: bash, zsh or fish. For example: `source <(lockdoctor completion bash)`"

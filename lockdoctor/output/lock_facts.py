@@ -1,14 +1,12 @@
 """The facts about a lock that all formats show: the terminal table, HTML, CSV and JSON."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.output.status import lock_status
-
-if TYPE_CHECKING:
-    from lockdoctor.core.report.findings import LockReport
+lazy from lockdoctor.core.report.findings import LockReport
 
 
 class LockFacts(Struct, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
-from typing import TYPE_CHECKING, AnyStr, NamedTuple
+from typing import AnyStr, NamedTuple
 
 from msgspec import Struct
 
@@ -30,10 +30,8 @@ from lockdoctor.output.status import (
     verdict_tone,
 )
 from lockdoctor.output.ttl_history import TtlHistory, ttl_history
-
-if TYPE_CHECKING:
-    from lockdoctor.core.evidence.process_data import SessionCreator
-    from lockdoctor.core.report.report import Report
+lazy from lockdoctor.core.evidence.process_data import SessionCreator
+lazy from lockdoctor.core.report.report import Report
 
 MAX_ROWS = 12
 """The most rows or blocks that a report shows without --all."""

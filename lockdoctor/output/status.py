@@ -2,14 +2,11 @@
 
 import enum
 from functools import cache
-from typing import TYPE_CHECKING
 
 from lockdoctor.core.evidence.queue import HandedOver
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import LOCK_LEAKS, Confidence, Severity, Verdict, VerdictKind
-
-if TYPE_CHECKING:
-    from lockdoctor.core.report.findings import LockReport
+lazy from lockdoctor.core.report.findings import LockReport
 
 ACTIVE, LEADER, REGISTERED = "active", "leader", "registered"
 OK = VerdictKind.HEALTHY.status

@@ -3,16 +3,14 @@
 import math
 from bisect import bisect_left
 from itertools import pairwise
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.core.inference.deadlines import is_usable
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.leases import LeaseSample
-
-if TYPE_CHECKING:
-    from lockdoctor.core.inference.ttl_resets import RenewalTrace
+lazy from lockdoctor.core.inference.ttl_resets import RenewalTrace
 
 BARS = "▁▂▃▄▅▆▇█"
 GAP = "·"

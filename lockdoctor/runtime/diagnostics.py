@@ -5,6 +5,7 @@ import logging
 import platform
 import re
 import sys
+lazy from importlib.metadata import PackageNotFoundError, requires, version  # slow
 
 from lockdoctor import __version__
 
@@ -48,8 +49,6 @@ def start_logging(*, failures: bool, calls: bool) -> None:
 
 def installed_versions() -> dict[str, str]:
     """Return the versions of lockdoctor, Python and the installed dependencies, by name."""
-    from importlib.metadata import PackageNotFoundError, requires, version  # noqa: PLC0415  # slow
-
     installed = {"lockdoctor": __version__, "Python": platform.python_version()}
     for requirement in requires("lockdoctor") or ():
         name = re.split(r"[^\w.-]", requirement)[0]

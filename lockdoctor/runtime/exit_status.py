@@ -1,15 +1,12 @@
 """Maps a command's report or error to its exit status and error message."""
 
 import enum
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import typer
 
 from lockdoctor.errors import ConfigError, FileRefusedError, LockdoctorError
-
-if TYPE_CHECKING:
-    from lockdoctor.core.report.report import Report
-
+lazy from lockdoctor.core.report.report import Report
 
 _UsageError = cast("type[Any]", typer.BadParameter.__base__)
 """click's UsageError, which typer does not export, whether it bundles click or depends on it."""

@@ -11,6 +11,7 @@ import fcntl
 import sys
 import time
 from pathlib import Path
+lazy import ctypes  # slow to load, and some builds of Python lack it
 
 PROC = Path("/proc")
 """Where Linux describes its processes. macOS has no such directory."""
@@ -40,8 +41,6 @@ def read_boot_id() -> str | None:
 def _read_sysctl(name: bytes) -> str | None:
     """Return a short string from macOS's kernel; None on a system that does not have it."""
     try:
-        import ctypes  # noqa: PLC0415  # slow to load, and some builds of Python lack it
-
         sysctlbyname = ctypes.CDLL(None).sysctlbyname
     except ImportError, OSError, AttributeError:
         return None

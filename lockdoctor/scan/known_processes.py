@@ -11,6 +11,7 @@ from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.report.findings import expand_locks
 from lockdoctor.core.report.report import Report
+lazy from lockdoctor.output.messages.clients import merge_clients  # not for a check
 
 
 class KnownProcesses:
@@ -93,8 +94,6 @@ def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
     live_dumps = tuple(dump for dump in report.processes if not dump.is_saved)
     if not (report.local_processes or live_dumps):
         return
-    from lockdoctor.output.messages.clients import merge_clients  # noqa: PLC0415  # not for a check
-
     clients = list(merge_clients(replace(report, processes=live_dumps)))
     held = (lock for lock in report.lock_groups if not lock.is_released)
     by_replies = set[LeaseId]().union(

@@ -3,7 +3,7 @@
 import contextlib
 import dataclasses
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -17,12 +17,10 @@ from lockdoctor.options.cluster import EVERY_KEY, LimitFlags
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
-
-if TYPE_CHECKING:
-    from lockdoctor.core.model.history_rows import StoredScan
-    from lockdoctor.etcd.connection.settings import ConnectionSettings
-    from lockdoctor.options.run import SetupFlags
-    from lockdoctor.scan.prepare import Run
+lazy from lockdoctor.core.model.history_rows import StoredScan
+lazy from lockdoctor.etcd.connection.settings import ConnectionSettings
+lazy from lockdoctor.options.run import SetupFlags
+lazy from lockdoctor.scan.prepare import Run
 
 
 def repeat_last_scan[F: "SetupFlags"](run: Run[F]) -> Run[F] | None:

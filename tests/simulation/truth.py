@@ -13,10 +13,9 @@ import itertools
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from tests.simulation.clients.aged import Aged
+lazy from tests.simulation.clients.aged import Aged
 
 START = 1_790_000_000.0
 NO_LEASE = 0

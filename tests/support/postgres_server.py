@@ -10,7 +10,9 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, final
+from typing import Any, final
+
+lazy import psycopg  # an extra
 
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.files.history_location import DatabaseAddress
@@ -18,9 +20,6 @@ from lockdoctor.history.sqlite_store import open_history
 from tests.support.etcd.certificates import Pair
 from tests.support.factories.history import a_clock
 from tests.support.tmpfs import find_tmpfs
-
-if TYPE_CHECKING:
-    import psycopg
 
 PASSWORD = "p@ss:w/rd?"
 ESCAPED = "p%40ss%3Aw%2Frd%3F"
@@ -167,8 +166,6 @@ class PostgresServer:
 
     def connection(self, database: str) -> psycopg.Connection:
         """Connect as the database owner."""
-        import psycopg  # noqa: PLC0415  # an extra
-
         return psycopg.connect(self.address(database).full_url, autocommit=True)
 
     def ask(self, query: str, database: str = "postgres") -> list[tuple[Any, ...]]:

@@ -2,6 +2,8 @@
 
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.options.cluster import LIMIT_FLAGS, LimitFlags
+lazy from lockdoctor.commands.check.notify.notifier import send_test_notifications
+lazy from lockdoctor.commands.check.runner import run_check  # loads grpc
 
 EXAMPLES = """\b
 Examples:
@@ -36,9 +38,5 @@ def check(flags: CheckFlags) -> int:
     Writes to etcd only with --treat.
     """
     if flags.notify_test:
-        from lockdoctor.commands.check.notify.notifier import send_test_notifications
-
         return send_test_notifications(flags)
-    from lockdoctor.commands.check.runner import run_check  # loads grpc
-
     return run_check(flags)

@@ -4,7 +4,6 @@ import enum
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -17,10 +16,8 @@ from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
-
-if TYPE_CHECKING:
-    from lockdoctor.core.analysis.accepted_findings import Acceptance
-    from lockdoctor.remediation.plan.unattended import UnattendedResult
+lazy from lockdoctor.core.analysis.accepted_findings import Acceptance
+lazy from lockdoctor.remediation.plan.unattended import UnattendedResult
 
 
 class Health(enum.Enum):

@@ -35,6 +35,12 @@ from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.messages.suggested_commands import show_command
 from lockdoctor.output.messages.undetermined import describe_undetermined
 from lockdoctor.output.status import verdict_status
+lazy from lockdoctor.commands.check.finding_details import (
+    finding_lines,  # most checks have no finding
+)
+lazy from lockdoctor.output.messages.block import list_separate_findings
+lazy from lockdoctor.output.messages.resolved import RESOLVED, list_resolved_lines
+lazy from lockdoctor.remediation.messages import describe_unattended  # only with --treat
 
 MAX_LISTED = 10
 """The limit for each list of findings, accepted findings or changes. JSON lists them all."""
@@ -83,8 +89,6 @@ def _detail_lines(check: CheckOutcome) -> Iterator[str]:
             yield from (f"  {line}" for line in _detail_lines(result))
     elif not isinstance(check, FailedCheck):
         if check.remediation:
-            from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
-
             yield from describe_unattended(check.remediation)
         yield from _report_lines(build_shown_report(check))
 
@@ -118,10 +122,6 @@ def _report_lines(report: Report) -> Iterator[str]:
 
 def _findings_lines(report: Report) -> Iterator[str]:
     """Yield the current findings in full, then those resolved since the last run."""
-    from lockdoctor.commands.check.finding_details import finding_lines  # noqa: PLC0415  # most checks have no finding
-    from lockdoctor.output.messages.block import list_separate_findings  # noqa: PLC0415
-    from lockdoctor.output.messages.resolved import RESOLVED, list_resolved_lines  # noqa: PLC0415
-
     findings = list_separate_findings(report)
     for finding in findings[:MAX_LISTED]:
         yield from finding_lines(finding, report)

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TextIO
+from typing import TextIO
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -31,13 +31,24 @@ from lockdoctor.runtime.terminal import (
     should_use_color,
     write_output,
 )
-
-if TYPE_CHECKING:
-    from lockdoctor.commands.check.changes import ChangePrinter
-    from lockdoctor.commands.check.job import Job
-    from lockdoctor.commands.check.notify.notifier import Notifier
-    from lockdoctor.commands.check.ping import Ping
-    from lockdoctor.config.file import Config
+lazy from lockdoctor.commands.check.changes import ChangePrinter
+lazy from lockdoctor.commands.check.job import (
+    Job,
+    add_clusters,  # only with alerts
+    build_job,
+)
+lazy from lockdoctor.commands.check.json_output import write_check_json  # loads rich
+lazy from lockdoctor.commands.check.notify.notifier import (
+    Notifier,
+    build_notifier,  # loads an HTTP client
+)
+lazy from lockdoctor.commands.check.ping import Ping  # loads an HTTP client
+lazy from lockdoctor.commands.check.prometheus import (
+    RESERVED_LABELS,  # loads an HTTP server
+    write_prometheus,  # loads an HTTP server
+)
+lazy from lockdoctor.commands.check.render import write_check  # loads rich
+lazy from lockdoctor.config.file import Config
 
 DEFAULT_WIDTH = 120
 """The table width if the output is not a terminal."""
@@ -101,8 +112,6 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
         """
         if self.job is None:
             return self
-        from lockdoctor.commands.check.job import add_clusters  # noqa: PLC0415  # only with alerts
-
         if self.changes:
             self.changes.add_warnings(config.warnings)
         return replace(self, job=add_clusters(self.job, flags, config, os.environ))
@@ -165,16 +174,10 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
         if output_format == CheckFormat.NAGIOS:
             write_nagios(check, out)
         elif output_format == CheckFormat.PROMETHEUS:
-            from lockdoctor.commands.check.prometheus import write_prometheus  # noqa: PLC0415  # loads an HTTP server
-
             write_prometheus(check, out, {"cluster": self.cluster, **self.labels})
         elif output_format == CheckFormat.JSON:
-            from lockdoctor.commands.check.json_output import write_check_json  # noqa: PLC0415  # loads rich
-
             write_check_json(check, out)
         else:
-            from lockdoctor.commands.check.render import write_check  # noqa: PLC0415  # loads rich
-
             width = (
                 shutil.get_terminal_size((DEFAULT_WIDTH, 24)).columns
                 if out is sys.stdout
@@ -224,8 +227,6 @@ def build_reporter(flags: ReportFlags) -> CheckReporter:
 
 def load_job(flags: CheckFlags) -> Job:
     """Return the job of a command line. The import is deferred, as most checks need no job."""
-    from lockdoctor.commands.check.job import build_job  # noqa: PLC0415
-
     return build_job(flags, os.environ)
 
 
@@ -233,8 +234,6 @@ def _load_notifier(flags: CheckFlags) -> Notifier | None:
     """Return the notifier, or None if no URL is set. The slow import happens only with a URL."""
     if not (flags.notify or os.environ.get("LOCKDOCTOR_NOTIFY")):
         return None
-    from lockdoctor.commands.check.notify.notifier import build_notifier  # noqa: PLC0415  # loads an HTTP client
-
     return build_notifier(flags)
 
 
@@ -302,8 +301,6 @@ def _validate_output(output_format: str, path: Path) -> tuple[str, Path]:
 
 def _parse_label(text: str) -> tuple[str, str]:
     """Parse the NAME=VALUE value of --label."""
-    from lockdoctor.commands.check.prometheus import RESERVED_LABELS  # noqa: PLC0415  # loads an HTTP server
-
     name, has_value, value = text.partition("=")
     if not has_value or not _LABEL_NAME.fullmatch(name) or name.startswith("__"):
         raise ConfigError(f"--label {text} is invalid. Write NAME=VALUE, as in dc=ams1.")
@@ -313,8 +310,6 @@ def _parse_label(text: str) -> tuple[str, str]:
 
 
 def _create_ping(url: str) -> Ping:
-    from lockdoctor.commands.check.ping import Ping  # noqa: PLC0415  # loads an HTTP client
-
     try:
         return Ping(url)
     except ValueError as error:

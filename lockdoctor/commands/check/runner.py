@@ -4,7 +4,6 @@ import asyncio
 import os
 import time
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -38,11 +37,13 @@ from lockdoctor.scan.prepare import (
     split_by_cluster,
 )
 from lockdoctor.scan.request import ScanMode, ScanRequest
-
-if TYPE_CHECKING:
-    from lockdoctor.core.report.report import Report
-    from lockdoctor.etcd.connection.settings import ConnectionSettings
-
+lazy from lockdoctor.commands.check.changes import build_change_printer  # only with --changes
+lazy from lockdoctor.commands.check.remediate import (  # only with --treat
+    prepare_remediation,
+    remediate_leaks,
+)
+lazy from lockdoctor.core.report.report import Report
+lazy from lockdoctor.etcd.connection.settings import ConnectionSettings
 
 INTERRUPTED_MESSAGE = "Interrupted by a signal before the first result."
 
@@ -51,8 +52,6 @@ def run_check(flags: CheckFlags) -> int:
     """Check one cluster or all of them, report the result, and return the exit status."""
     reporter = build_reporter(flags)
     if flags.changes:
-        from lockdoctor.commands.check.changes import build_change_printer  # noqa: PLC0415  # only with --changes
-
         reporter = replace(reporter, changes=build_change_printer(flags), job=load_job(flags))
     with reporter.running():
         return _Check(flags, reporter).run()
@@ -98,8 +97,6 @@ class _Check:
         self._reporter = replace(self._reporter, cluster=run.cluster_label)
         self._reporter = self._reporter.with_config(flags, config)
         if flags.treat:
-            from lockdoctor.commands.check.remediate import prepare_remediation, remediate_leaks  # noqa: PLC0415  # only with --treat
-
             run = prepare_remediation(run)
         scanned = execute_scan(run, self._build_request(run))
         unattended, self._by_signal = None, scanned.by_signal

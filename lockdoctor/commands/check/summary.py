@@ -54,6 +54,8 @@ from lockdoctor.output.messages.run_notes import (
 from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.output.status import verdict_status
+lazy from lockdoctor.output.messages.findings import build_headline  # few checks need it
+lazy from lockdoctor.remediation.messages import summarize_unattended  # only with --treat
 
 MAX_WIDTH = 1000
 """The summary's length limit. Monitoring systems truncate long lines, and perfdata must fit."""
@@ -124,8 +126,6 @@ def escape_pipes(text: str) -> str:
 
 def finding_summary(finding: Finding, report: Report) -> str:
     """Return a finding's headline for a status line: /my-lock/ leaked: held 16m+, 5 waiters."""
-    from lockdoctor.output.messages.findings import build_headline  # noqa: PLC0415  # few checks need it
-
     headline = build_headline(drop_sampled_count(finding), report)
     if hold := summarize_hold(finding):
         # Drop the "is" of "is leaked", because users' scripts match the text "/my-lock/ leaked:
@@ -256,8 +256,6 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
     if result.lacks_history:
         yield EMPTY_HISTORY
     if result.remediation:
-        from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
-
         yield from summarize_unattended(result.remediation)
     yield from map(similar_prefix_text, report.similar_prefixes)
     if not result.effective_findings and (report.lock_count or not report.similar_prefixes):

@@ -10,6 +10,16 @@ from lockdoctor.options.formats import FormatFlags
 from lockdoctor.options.parsers import option
 from lockdoctor.options.run import HistorySourceFlags
 from lockdoctor.runtime.exit_status import ExitStatus
+lazy from lockdoctor.commands.fleet.render import fleet_parts, fleet_sections  # loads rich
+lazy from lockdoctor.commands.history.json_output import write_fleet
+lazy from lockdoctor.config.redaction import redact_command_line
+lazy from lockdoctor.errors import NotFoundError
+lazy from lockdoctor.files.safe_writes import HTML, check_output_path, write_file
+lazy from lockdoctor.history.location import resolve_history_place
+lazy from lockdoctor.history.reader import open_reader  # loads sqlite3
+lazy from lockdoctor.output.html.page import PageOrigin, render_footer, write_html_page
+lazy from lockdoctor.runtime.clock import SystemClock
+lazy from lockdoctor.runtime.terminal import print_message, write_result
 
 EXAMPLES = """\b
 Examples:
@@ -37,16 +47,6 @@ def fleet(flags: FleetFlags, history_flags: HistorySourceFlags) -> int:
     trend shows each day's highest number of findings. A lock with findings in
     several clusters points to a bug in shared code.
     """
-    # Imported here to keep --help fast: these load sqlite3 and rich.
-    from lockdoctor.commands.fleet.render import fleet_parts
-    from lockdoctor.commands.history.json_output import write_fleet
-    from lockdoctor.errors import NotFoundError
-    from lockdoctor.files.safe_writes import HTML, check_output_path, write_file
-    from lockdoctor.history.location import resolve_history_place
-    from lockdoctor.history.reader import open_reader
-    from lockdoctor.runtime.clock import SystemClock
-    from lockdoctor.runtime.terminal import print_message, write_result
-
     clock = SystemClock()
     if flags.html:
         check_output_path(flags.html, HTML)
@@ -57,10 +57,6 @@ def fleet(flags: FleetFlags, history_flags: HistorySourceFlags) -> int:
     if not clusters:
         raise NotFoundError("The history contains no checks. Run `lockdoctor check` first.")
     if flags.html:
-        from lockdoctor.commands.fleet.render import fleet_sections
-        from lockdoctor.config.redaction import redact_command_line
-        from lockdoctor.output.html.page import PageOrigin, render_footer, write_html_page
-
         origin = PageOrigin(command=redact_command_line(sys.argv[1:]))
         content = (*fleet_sections(clusters, clock.now()), render_footer(origin))
         write_file(flags.html, HTML, lambda out: write_html_page("clusters", out, *content))

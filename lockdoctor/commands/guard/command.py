@@ -1,6 +1,7 @@
 """The `guard` command."""
 
 from lockdoctor.commands.guard.options import GuardFlags
+lazy from lockdoctor.commands.guard.runner import run_guard  # loads grpc
 
 EXAMPLES = """\b
 Examples:
@@ -26,6 +27,4 @@ def guard(flags: GuardFlags) -> int:
     stderr; with -o json it goes to stdout, and the command's output to stderr.
     See docs/guides/guard.md for CI examples.
     """
-    from lockdoctor.commands.guard.runner import run_guard  # loads grpc
-
     return run_guard(flags)

@@ -6,6 +6,7 @@ from lockdoctor.commands.history.options import CopyFlags, PruneFlags, SubjectFl
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags
 from lockdoctor.options.run import HistorySourceFlags
 from lockdoctor.options.typer_adapter import ListingGroup, SectionedCommand, to_typer_callback
+lazy from lockdoctor.commands.history import runner  # loads rich and sqlite3
 
 EXAMPLES = """\b
 Examples:
@@ -24,8 +25,6 @@ nothing.
 
 def runs(format_flags: ListFormatFlags, history_flags: HistorySourceFlags) -> int:
     """List the stored runs, latest first."""
-    from lockdoctor.commands.history import runner  # loads rich and sqlite3
-
     return runner.list_runs(history_flags, format_flags)
 
 
@@ -38,15 +37,11 @@ def show(
     LOCK-OR-LEASE must match exactly. HELD is a lower bound: the time between
     the first and the last run that saw the hold.
     """
-    from lockdoctor.commands.history import runner
-
     return runner.show_stored(subject, history_flags, format_flags)
 
 
 def changes(format_flags: FormatFlags, history_flags: HistorySourceFlags) -> int:
     """List leader changes, ended registrations and etcd outages."""
-    from lockdoctor.commands.history import runner
-
     return runner.list_changes(history_flags, format_flags)
 
 
@@ -57,8 +52,6 @@ def prune(limits: PruneFlags, format_flags: FormatFlags, history_flags: HistoryS
     Checks also prune automatically: runs older than 30 days, and the oldest
     runs once the file exceeds 200 MB.
     """
-    from lockdoctor.commands.history import runner
-
     return runner.prune(limits, history_flags, format_flags)
 
 
@@ -68,8 +61,6 @@ def export(history_flags: HistorySourceFlags) -> int:
 
     The "record" field of each line is run, hold, lease or finding.
     """
-    from lockdoctor.commands.history import runner
-
     return runner.export(history_flags)
 
 
@@ -80,8 +71,6 @@ def copy(places: CopyFlags, format_flags: FormatFlags) -> int:
     Stop any checks that write to either one first. An interrupted copy resumes
     when run again. FROM is never modified.
     """
-    from lockdoctor.commands.history import runner
-
     return runner.copy(places, format_flags)
 
 

@@ -33,6 +33,7 @@ from lockdoctor.output.json.values import write_versioned
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output, write_result
+lazy from lockdoctor.history.postgres_retention import prune_database  # optional extra
 
 _OUTPUT_NAME = "the history"
 """What to call the output in an error about writing it."""
@@ -99,8 +100,6 @@ def _prune_history(limits: PruneFlags, place: HistoryLocation) -> PruneResult:
     """Prune a history file or database to the given limits, or to the defaults."""
     keep_s = DEFAULT_KEEP_S if limits.older_than_s is None else limits.older_than_s
     if isinstance(place, DatabaseAddress):
-        from lockdoctor.history.postgres_retention import prune_database  # noqa: PLC0415  # optional extra
-
         if limits.max_size is not None:
             raise ConfigError("--max-size only applies to a history file. Use --older-than.")
         return prune_database(place, keep_s, LOCK_WAIT_S)

@@ -2,6 +2,7 @@
 
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.options.cluster import LimitFlags
+lazy from lockdoctor.commands.init.runner import run_init  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -30,6 +31,4 @@ def init(flags: InitFlags) -> int:
     those in lockdoctor.toml, or else all keys. For one lock, --max-hold or --kind
     with --write is the answer.
     """
-    from lockdoctor.commands.init.runner import run_init  # loads grpc and rich
-
     return run_init(flags)

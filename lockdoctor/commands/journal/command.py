@@ -7,6 +7,8 @@ from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags
 from lockdoctor.options.run import JournalFlags
 from lockdoctor.options.typer_adapter import ListingGroup, SectionedCommand, to_typer_callback
+lazy from lockdoctor.commands.journal import query as journal_query  # loads rich
+lazy from lockdoctor.commands.journal import restore as restoration  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -24,8 +26,6 @@ Exit status: 0 done or planned; 1 a key was not restored; 2 usage;
 
 def list_entries(flags: ListFlags, format_flags: ListFormatFlags, journal: JournalFlags) -> int:
     """List lockdoctor's writes to etcd, newest first."""
-    from lockdoctor.commands.journal import query as journal_query  # loads rich
-
     return journal_query.list_entries(flags, format_flags, journal)
 
 
@@ -35,8 +35,6 @@ def show(entry: EntryFlags, format_flags: FormatFlags, journal: JournalFlags) ->
 
     Keys and values are shown as they were right before the action.
     """
-    from lockdoctor.commands.journal import query as journal_query  # loads rich
-
     return journal_query.show_entry(entry, format_flags, journal)
 
 
@@ -53,8 +51,6 @@ def restore(
     Prints a plan and asks first. A key gets its old value back, but not its
     old lease. A lock's key joins the end of the queue.
     """
-    from lockdoctor.commands.journal import restore as restoration  # loads grpc and rich
-
     return restoration.restore_entry(entry, flags, format_flags, journal, connection)
 
 

@@ -10,6 +10,8 @@ from lockdoctor.lint.findings import Severity
 from lockdoctor.options.parsers import argument, choices, option
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output, write_rendered
+lazy from lockdoctor.commands.lint import render  # slow to import
+lazy from lockdoctor.lint.linter import lint_paths  # slow to import
 
 EXAMPLES = """\b
 Examples:
@@ -71,9 +73,6 @@ def lint(flags: LintFlags) -> int:
     `lockdoctor explain RULE` shows an example and its fix. To suppress a finding, put
     `// lockdoctor: ignore[RULE] REASON` on or above its line.
     """
-    from lockdoctor.commands.lint import render  # slow to import
-    from lockdoctor.lint.linter import lint_paths  # slow to import
-
     baseline = None if flags.baseline is None else render.read_baseline(flags.baseline)
     report = lint_paths(flags.paths, notes=flags.notes)
     if baseline is not None:

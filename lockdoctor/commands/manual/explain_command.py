@@ -4,6 +4,13 @@ from dataclasses import dataclass
 
 from lockdoctor.options.formats import FormatFlags
 from lockdoctor.options.parsers import argument
+lazy from lockdoctor.commands.manual.explain import run_explain  # loads rich
+lazy from lockdoctor.output.verdict_docs import (  # loads msgspec
+    GLOSSARY_PATHS,
+    LINT_DOC_PATHS,
+    VERDICT_DOC_PATHS,
+    load_explanations,
+)
 
 EXAMPLES = """\b
 Examples:
@@ -18,13 +25,6 @@ Exit status: 0 success, 2 bad usage.
 
 
 def _complete(incomplete: str) -> list[str]:
-    from lockdoctor.output.verdict_docs import (  # loads msgspec
-        GLOSSARY_PATHS,
-        LINT_DOC_PATHS,
-        VERDICT_DOC_PATHS,
-        load_explanations,
-    )
-
     names = (
         section.heading
         for page in (VERDICT_DOC_PATHS, LINT_DOC_PATHS, GLOSSARY_PATHS)
@@ -52,6 +52,4 @@ def explain(flags: ExplainFlags, format_flags: FormatFlags) -> int:
     For a verdict or rule, prints what it means, how it is detected and how to
     fix it. The text is the same as in the manual.
     """
-    from lockdoctor.commands.manual.explain import run_explain  # loads rich
-
     return run_explain(" ".join(flags.words), format_flags)

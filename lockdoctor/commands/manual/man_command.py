@@ -6,6 +6,7 @@ import typer
 
 from lockdoctor.options.parsers import argument, option
 from lockdoctor.options.topics import complete_command_or_topic
+lazy from lockdoctor.commands.manual import man as man_pages  # loads every command
 
 EXAMPLES = """\b
 Examples:
@@ -42,8 +43,6 @@ def man(flags: ManFlags) -> int:
     The page lists every option. If stdout is not a terminal, its roff source is
     printed instead.
     """
-    from lockdoctor.commands.manual import man as man_pages  # loads every command
-
     if flags.install:
         return man_pages.install(flags.context)
     return man_pages.show(flags.context, flags.words)

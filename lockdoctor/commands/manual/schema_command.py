@@ -7,6 +7,11 @@ from lockdoctor.errors import ConfigError
 from lockdoctor.options.parsers import argument, did_you_mean
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output
+lazy from lockdoctor.output.json.schemas import (  # reads a directory
+    SCHEMA_BY_COMMAND,
+    schema_names,
+    schema_text,
+)
 
 EXAMPLES = """\b
 Examples:
@@ -20,8 +25,6 @@ Exit status: 0 success, 2 bad usage.
 
 
 def _complete(incomplete: str) -> list[str]:
-    from lockdoctor.output.json.schemas import SCHEMA_BY_COMMAND, schema_names  # reads a directory
-
     return [name for name in (*schema_names(), *SCHEMA_BY_COMMAND) if name.startswith(incomplete)]
 
 
@@ -43,8 +46,6 @@ def schema(flags: SchemaFlags) -> int:
 
     Every command that supports --format json has one. See docs/reference/json.md.
     """
-    from lockdoctor.output.json.schemas import SCHEMA_BY_COMMAND, schema_names, schema_text
-
     names = schema_names()
     requested = "-".join(flags.name)
     name = requested if requested in names else SCHEMA_BY_COMMAND.get(requested)

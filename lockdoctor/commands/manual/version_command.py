@@ -7,6 +7,8 @@ from lockdoctor.etcd.versions import tested_line_names
 from lockdoctor.options.formats import FormatFlags, OutputFormat
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output
+lazy from lockdoctor.output.json import values as json_values  # not needed for --help
+lazy from lockdoctor.runtime.diagnostics import installed_versions  # reads the metadata
 
 EXAMPLES = """\b
 Examples:
@@ -20,8 +22,6 @@ Exit status: 0 success, 2 bad usage.
 
 def version(format_flags: FormatFlags) -> int:
     """Print the versions of lockdoctor, Python and libraries, and the tested etcd."""
-    from lockdoctor.runtime.diagnostics import installed_versions  # reads the metadata
-
     installed = installed_versions()
     if format_flags.format == OutputFormat.JSON:
         write_output("the version", lambda out: write_version(installed, out))
@@ -34,8 +34,6 @@ def version(format_flags: FormatFlags) -> int:
 
 def write_version(versions: Mapping[str, str], out: TextIO) -> None:
     """Write the versions as JSON. `versions` must list lockdoctor first and Python second."""
-    from lockdoctor.output.json import values as json_values  # not needed for --help
-
     lockdoctor, python, *libraries = versions.items()
     document = {
         "lockdoctor": lockdoctor[1],

@@ -9,6 +9,7 @@ from lockdoctor.commands.revoke.options import (
 from lockdoctor.options.cluster import LIMIT_FLAGS, LIMITS_HEADING
 from lockdoctor.options.parsers import RUN_HEADING
 from lockdoctor.options.sources import SOURCES_HEADING
+lazy from lockdoctor.commands.revoke.runner import run_revoke  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -45,6 +46,4 @@ def revoke(flags: RevokeFlags) -> int:
     revokes only confirmed leaks and what --verdict selects. A target that has
     changed since the plan is refused, and every write is journaled first.
     """
-    from lockdoctor.commands.revoke.runner import run_revoke  # loads grpc and rich
-
     return run_revoke(flags)

@@ -1,6 +1,7 @@
 """The `scan` command."""
 
 from lockdoctor.options.run import SOURCES_BRIEF, ScanFlags
+lazy from lockdoctor.commands.scan.runner import run_scan  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -34,6 +35,4 @@ def scan(flags: ScanFlags) -> int:
 
     Without a prefix here or in lockdoctor.toml, scan reads all keys.
     """
-    from lockdoctor.commands.scan.runner import run_scan  # loads grpc and rich
-
     return run_scan(flags)

@@ -1,6 +1,7 @@
 """The `list` command."""
 
 from lockdoctor.options.run import ListFlags
+lazy from lockdoctor.commands.scan.runner import run_list  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -23,6 +24,4 @@ def list(flags: ListFlags) -> int:  # noqa: A001 - commands are loaded by name
 
     Without a prefix here or in lockdoctor.toml, list reads all keys.
     """
-    from lockdoctor.commands.scan.runner import run_list  # loads grpc and rich
-
     return run_list(flags)

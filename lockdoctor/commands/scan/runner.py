@@ -20,6 +20,9 @@ from lockdoctor.runtime.terminal import (
 from lockdoctor.scan.bootstrap import execute_scan, write_html
 from lockdoctor.scan.prepare import Run, build_scan_request, load_config, prepare_interactive_run
 from lockdoctor.scan.request import ScanMode, ScanRequest
+lazy from lockdoctor.output.csv import write_report
+lazy from lockdoctor.output.json.report import write_document  # not needed by a check
+lazy from lockdoctor.output.terminal import summary  # loads rich
 
 
 def run_scan(flags: ScanFlags) -> ExitStatus:
@@ -114,16 +117,10 @@ def _check_format(flags: ListFlags | ScanFlags) -> None:
 def _print_report(report: Report, flags: ListFlags | ScanFlags) -> None:
     """Print the report to stdout as JSON, CSV, or the terminal view of `scan` or `list`."""
     if flags.format == OutputFormat.JSON:
-        from lockdoctor.output.json.report import write_document  # noqa: PLC0415  # not needed by a check
-
         write_output("the report", partial(write_document, report))
     elif flags.format == OutputFormat.CSV:
-        from lockdoctor.output.csv import write_report  # noqa: PLC0415  # as above
-
         write_output("the report", partial(write_report, report))
     else:
-        from lockdoctor.output.terminal import summary  # noqa: PLC0415  # loads rich
-
         details = isinstance(flags, ScanFlags) and flags.details
         view = summary.View(shows_all=flags.shows_all, leases=flags.leases, details=details)
         render_parts = summary.scan_parts if isinstance(flags, ScanFlags) else summary.list_parts

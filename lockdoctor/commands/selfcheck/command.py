@@ -4,6 +4,7 @@ from lockdoctor.commands.check.options import ExpiryFlags
 from lockdoctor.options.cluster import ConnectionFlags, PositionalPrefixFlags
 from lockdoctor.options.formats import FormatFlags
 from lockdoctor.options.run import HistoryFlags, JournalFlags
+lazy from lockdoctor.commands.selfcheck.runner import run_selfcheck  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -31,6 +32,4 @@ def selfcheck(
     tries each request that a scan sends, looks for the leader's metrics, and
     opens the history and the journal. It never writes to etcd.
     """
-    from lockdoctor.commands.selfcheck.runner import run_selfcheck  # loads grpc and rich
-
     return run_selfcheck(format_flags, targets, history, journal, metrics, connection)

@@ -2,6 +2,7 @@
 
 from lockdoctor.commands.serve.options import ServeFlags
 from lockdoctor.errors import ConfigError, format_install_hint
+lazy from lockdoctor.commands.serve.runner import run_serve  # needs the extra
 
 EXAMPLES = """\b
 Examples:
@@ -23,9 +24,9 @@ def serve(flags: ServeFlags) -> int:
     Needs the `serve` extra.
     """
     try:
-        from lockdoctor.commands.serve.runner import run_serve  # needs the extra
+        run = run_serve  # this loads the lazy import
     except ImportError as error:
         raise ConfigError(
             f"`lockdoctor serve` needs the `serve` extra ({error}). {format_install_hint('serve')}"
         ) from error
-    return run_serve(flags)
+    return run(flags)

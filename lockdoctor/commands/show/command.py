@@ -2,6 +2,7 @@
 
 from lockdoctor.commands.show.options import ShowFlags
 from lockdoctor.options.run import SOURCES_BRIEF
+lazy from lockdoctor.commands.show.runner import run_show  # loads grpc and rich
 
 BRIEF = SOURCES_BRIEF
 
@@ -27,6 +28,4 @@ def show(flags: ShowFlags) -> int:
     waiters. --details adds the evidence and each sample. show never writes to
     etcd.
     """
-    from lockdoctor.commands.show.runner import run_show  # loads grpc and rich
-
     return run_show(flags)

@@ -1,6 +1,7 @@
 """The `watch` command."""
 
 from lockdoctor.commands.watch.options import WatchCommandFlags
+lazy from lockdoctor.commands.watch.runner import run_watch  # loads grpc and rich
 
 EXAMPLES = """\b
 Examples:
@@ -28,6 +29,4 @@ def watch(flags: WatchCommandFlags) -> int:
 
     Without a prefix here or in lockdoctor.toml, watch reads all keys.
     """
-    from lockdoctor.commands.watch.runner import run_watch  # loads grpc and rich
-
     return run_watch(flags)

@@ -4,7 +4,7 @@ import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,14 +28,12 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
-
-if TYPE_CHECKING:
-    from lockdoctor.core.inference.holds import HoldAge, WriteRate
-    from lockdoctor.core.inference.lease_origin import LeaseOrigin
-    from lockdoctor.core.inference.queue_activity import QueueActivity
-    from lockdoctor.core.inference.ttl_resets import RenewalTrace
-    from lockdoctor.core.locks.locks import Lock
-    from lockdoctor.core.model.hold_lengths import HoldBounds, HoldRecord
+lazy from lockdoctor.core.inference.holds import HoldAge, WriteRate
+lazy from lockdoctor.core.inference.lease_origin import LeaseOrigin
+lazy from lockdoctor.core.inference.queue_activity import QueueActivity
+lazy from lockdoctor.core.inference.ttl_resets import RenewalTrace
+lazy from lockdoctor.core.locks.locks import Lock
+lazy from lockdoctor.core.model.hold_lengths import HoldBounds, HoldRecord
 
 MIN_REGULAR_RELEASES = 5
 """

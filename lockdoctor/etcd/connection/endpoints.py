@@ -4,6 +4,8 @@ import re
 from urllib.parse import urlsplit
 
 from msgspec import Struct
+lazy from dns import resolver  # an extra
+lazy from dns.exception import DNSException
 
 from lockdoctor.errors import ClusterUnreachableError, ConfigError, format_install_hint
 from lockdoctor.etcd.connection.errors import one_line
@@ -113,8 +115,7 @@ def discover_endpoints(domain: str, name: str = "") -> tuple[str, ...]:
         ClusterUnreachableError: There are no such records, or DNS did not respond.
     """
     try:
-        from dns.exception import DNSException  # noqa: PLC0415  # an optional dependency
-        from dns.resolver import NXDOMAIN, NoAnswer, resolve  # noqa: PLC0415
+        resolve = resolver.resolve  # this loads the lazy import
     except ImportError as error:
         raise ConfigError(
             "Cannot read SRV records for --discovery-srv or ETCDCTL_DISCOVERY_SRV: dnspython is"
@@ -127,7 +128,7 @@ def discover_endpoints(domain: str, name: str = "") -> tuple[str, ...]:
         record = f"_{service}{suffix}._tcp.{domain}"
         try:
             answer = resolve(record, "SRV", search=True)
-        except NXDOMAIN, NoAnswer:
+        except resolver.NXDOMAIN, resolver.NoAnswer:
             failures.append(f"{record} does not exist")
         except DNSException as error:
             failures.append(f"{record}: {one_line(str(error))}")

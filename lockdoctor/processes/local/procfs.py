@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
+lazy import pwd  # not on every platform
 
 from lockdoctor.core.evidence.process_data import Frame, Listener, LocalProcess
 from lockdoctor.processes.local import go_binary
@@ -273,8 +274,6 @@ def _read_text(file: Path) -> str:
 
 
 def _user_name(uid: int) -> str:
-    import pwd  # noqa: PLC0415  # not on every platform
-
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

@@ -17,6 +17,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable
 from typing import Any
+lazy import ctypes  # some builds of Python lack it
 
 from msgspec import Struct
 
@@ -142,8 +143,6 @@ def _end_with_parent() -> None:
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     signal.alarm(MAX_LIFETIME_S)
     with contextlib.suppress(ImportError, OSError, AttributeError):  # only Linux has prctl
-        import ctypes  # noqa: PLC0415  # some builds of Python lack it
-
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     os.write(sys.stdout.fileno(), _GREETING)  # this fails if the parent died before that call
 

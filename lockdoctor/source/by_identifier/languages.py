@@ -14,12 +14,10 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from importlib import import_module
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
+
+lazy from tree_sitter import Language, Parser  # an extra
 
 from lockdoctor.lint.go.generic_methods import blank_type_parameters
-
-if TYPE_CHECKING:
-    from tree_sitter import Parser
 
 UNPARSED_SUFFIXES = (
     *(".kt", ".scala", ".groovy", ".clj"),
@@ -89,8 +87,6 @@ class Grammar:
 
     @cached_property
     def parser(self) -> Parser:
-        from tree_sitter import Language, Parser  # noqa: PLC0415  # an extra
-
         return Parser(Language(getattr(import_module(self.package), self.loader)()))
 
     @cached_property

@@ -11,6 +11,7 @@ from lockdoctor.core.report.code_list import IdentifierPlaces, ListedPlace
 from lockdoctor.source.by_identifier.isolation import run_isolated
 from lockdoctor.source.by_identifier.languages import find_grammar, has_parsers
 from lockdoctor.source.tree import Line, RunLimit, SourceTree, WantedName
+lazy from lockdoctor.source.by_identifier.search import follow_names  # an extra
 
 _NO_PLACES = IdentifierPlaces()
 
@@ -41,8 +42,6 @@ def parse_source(
     lines = dict.fromkeys(Line(it.file, it.line) for it in matches if find_grammar(it.file))
     if not ((names or lines) and has_parsers()):
         return ParsedSource()
-    from lockdoctor.source.by_identifier.search import follow_names  # noqa: PLC0415  # an extra
-
     # A new tree has a new time limit, so a slow text search still leaves time for this one.
     has_time = SourceTree(root, limit).has_time
     output = run_isolated(partial(follow_names, root, names, list(lines)), has_time)

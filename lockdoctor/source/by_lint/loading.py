@@ -12,6 +12,7 @@ from lockdoctor.lint.source_files import Source, read_sources
 from lockdoctor.runtime.signals import abandoned_at
 from lockdoctor.source.by_lint.session_map import SessionMap
 from lockdoctor.source.tree import LARGE_FILE_BYTES
+lazy from lockdoctor.source.by_lint.source_map import map_source_sessions  # an extra
 
 MAX_KEPT_BYTES = 100 << 20
 """Once lint has this much Go and Python in memory, it skips the large files that lack etcd."""
@@ -35,8 +36,6 @@ def map_sessions(
     sources = list(_read_within_limits(path, ends_at))
     if not any(source.is_reported for source in sources):
         return None
-    from lockdoctor.source.by_lint.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-
     if skipped := [source for source in sources if source.is_reported and source.skip_reason]:
         first = f"{safe(skipped[0].path)}: {skipped[0].skip_reason}"
         warn(f"Could not analyze {count(len(skipped), 'file')} of --source ({first}).")

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lockdoctor.cli import main
+lazy from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 
 COMMANDS = ("scan", "show", "check", "revoke")
 PRELOADED = (
@@ -134,8 +135,6 @@ class _Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
 
 def _warm_up() -> None:
     """Do the startup work once for all commands: imports, parsers and recipes."""
-    from lockdoctor.core.locks.recipes.registry import load_built_in_recipes  # noqa: PLC0415
-
     for module in PRELOADED:
         importlib.import_module(module)
     main.load_command, main.build_root_command = (

@@ -38,6 +38,8 @@ from lockdoctor.output.messages.steps import (
     unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import scan_command, show_command
+lazy from lockdoctor.remediation.cautions import TWO_HOLDERS
+lazy from lockdoctor.remediation.messages import describe_action_result  # only with --treat
 
 MIN_RECURRENCES = 3
 """
@@ -200,9 +202,6 @@ def _advise_without_verdict(change: Change, check: CheckResult) -> list[Step]:
 
 def _describe_treatment(block: Block, check: CheckResult) -> list[str]:
     if block.finding.lock and check.remediation:
-        from lockdoctor.remediation.cautions import TWO_HOLDERS  # noqa: PLC0415
-        from lockdoctor.remediation.messages import describe_action_result  # noqa: PLC0415  # only with --treat
-
         for treated in check.remediation.results_for_lock(block.finding.lock.lock.name):
             result = f"check --treat acted on it: {describe_action_result(treated)}"
             return [result, TWO_HOLDERS]

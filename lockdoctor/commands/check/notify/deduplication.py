@@ -2,7 +2,6 @@
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -37,9 +36,7 @@ from lockdoctor.errors import HistoryError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.runtime.clock import SystemClock
-
-if TYPE_CHECKING:
-    from lockdoctor.history.postgres_store import PostgresHistory
+lazy from lockdoctor.history.postgres_store import PostgresHistory
 
 MAX_CLAIM_S = HOUR_S
 """A claim that expires further ahead than this was made with a wrong clock, and is ignored."""

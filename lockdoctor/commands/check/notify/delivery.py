@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from urllib.parse import urlsplit
 
+lazy import apprise  # an extra
+
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.check.notify.chat_text import defuse, inline_code
@@ -49,14 +51,13 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
         ConfigError: apprise is not installed, or does not recognize the URL.
     """
     try:
-        import apprise  # noqa: PLC0415  # optional dependency
+        services = apprise.Apprise()
     except ImportError:
         raise ConfigError(
             "--notify needs apprise for URLs other than webhook+https:// and"
             f" alertmanager+https://. {format_install_hint('notify')}"
         ) from None
     logging.getLogger("apprise").disabled = True  # it would log URLs, which contain secrets
-    services = apprise.Apprise()
     if not services.add(url) or len(services) != 1:
         if url.startswith(("http://", "https://")):
             scheme = url.partition(":")[0]

@@ -53,6 +53,8 @@ from lockdoctor.output.messages.findings import MAX_LISTED, join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import name_unleased
 from lockdoctor.output.messages.undetermined import describe_unclassified
+lazy from lockdoctor.remediation.messages import describe_unattended  # only with --treat
+lazy from lockdoctor.remediation.plan.unattended import UnattendedResult
 
 MAX_SKIPPED = 3
 """The maximum number of refused locks in a --treat note. Skipped locks have the same limit."""
@@ -246,9 +248,6 @@ def _find_causing_hold(finding: Finding) -> Hold | None:
 def _list_notes(check: CheckResult) -> Iterator[Notification]:
     """Yield a note for each action of --treat, for a failure of --treat, and for a lost history."""
     if check.remediation and (check.remediation.action_count or check.remediation.failure):
-        from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
-        from lockdoctor.remediation.plan.unattended import UnattendedResult  # noqa: PLC0415
-
         treated = check.remediation
         parts = [UnattendedResult(results=(result,)) for result in treated.results]
         parts.append(UnattendedResult(failure=treated.failure))

@@ -22,6 +22,7 @@ from lockdoctor.core.formatting import and_more, count, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.steps import rescan_command
 from lockdoctor.runtime.program import PROGRAM
+lazy from lockdoctor.remediation.messages import describe_unattended  # only with --treat
 
 MAX_MAIL_CHARS = 50_000
 """The maximum length of a mail's body: several hundred incidents."""
@@ -229,8 +230,6 @@ def _explain_untreated(change: Change, message: Message) -> Iterator[str]:
     name = change.notification.lock_name
     if remediation is None or name is None or change.notification.finding is None:
         return
-    from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
-
     refused = tuple(refusal for refusal in remediation.refused if refusal.lock == name)
     skipped = tuple(skip for skip in remediation.skipped if skip.lock.lock.name == name)
     own = replace(remediation, results=(), refused=refused, skipped=skipped, failure=None)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import cache, cached_property
 from itertools import groupby
 from operator import itemgetter
+lazy from importlib import resources  # deferred to keep --help fast
 
 from msgspec import Struct, toml
 
@@ -245,8 +246,6 @@ class _Candidates:
 @cache
 def load_built_in_recipes() -> RecipeRegistry:
     """Return the registry of built-in recipes. The files are read once, on the first call."""
-    from importlib import resources  # noqa: PLC0415  # deferred to keep --help fast
-
     directory = resources.files(__package__)
     texts = {name: directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES}
     recipes = (
