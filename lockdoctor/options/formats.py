@@ -7,7 +7,7 @@ from typing import ClassVar
 from lockdoctor.options.parsers import RUN_HEADING, choices, option
 
 
-class OutputFormat(str, enum.Enum):
+class OutputFormat(enum.StrEnum):
     """The output formats of most commands. Only commands that print a list offer CSV."""
 
     TABLE = "table"

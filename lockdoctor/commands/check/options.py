@@ -11,7 +11,7 @@ from lockdoctor.options.run import HistoryFlags, JournalFlags, LockFlags, Lookup
 from lockdoctor.options.sources import AddressFlags, MetricsFlags
 
 
-class CheckFormat(str, enum.Enum):
+class CheckFormat(enum.StrEnum):
     """The formats that `check` can write."""
 
     NAGIOS = "nagios"

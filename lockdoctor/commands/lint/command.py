@@ -25,7 +25,7 @@ Exit status: 0 no findings, 1 findings, 2 bad usage.
 """
 
 
-class LintFormat(str, enum.Enum):
+class LintFormat(enum.StrEnum):
     """The formats of `lint`."""
 
     TEXT = "text"

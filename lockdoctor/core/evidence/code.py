@@ -30,7 +30,7 @@ def list_places(places: Sequence[CodePlace], total: int) -> str:
     return f"{text} and {total - len(places):,} more" if total > len(places) else text
 
 
-class CreatorState(str, enum.Enum):
+class CreatorState(enum.StrEnum):
     """Where the goroutine that created a session is, relative to the call that leaks it."""
 
     RETURNED = "returned"
@@ -161,7 +161,7 @@ class StillRunning(Evidence, frozen=True, tag="still-running"):
         return f"The function {place} {self.state}."
 
 
-class CodeDoubt(str, enum.Enum):
+class CodeDoubt(enum.StrEnum):
     """Why no single call in the source could be identified as the leak."""
 
     OTHER_SOURCE = "other-source"
@@ -173,7 +173,7 @@ class CodeDoubt(str, enum.Enum):
     NO_CALL = "no-call"
 
 
-class DumpUse(str, enum.Enum):
+class DumpUse(enum.StrEnum):
     """What the goroutine dumps of a run showed about a lease."""
 
     NONE = "none"

@@ -10,7 +10,7 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import count, safe
 
 
-class Fit(str, enum.Enum):
+class Fit(enum.StrEnum):
     """How well a call in the source matches a finding."""
 
     NAME = "name"

@@ -143,7 +143,7 @@ class OpenerParked(Evidence, frozen=True, tag="opener-parked"):
         )
 
 
-class CountComparison(str, enum.Enum):
+class CountComparison(enum.StrEnum):
     """How a process's session count compares with etcd's keyless, kept-alive leases."""
 
     AS_MANY = "as-many"

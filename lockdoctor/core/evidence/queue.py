@@ -51,7 +51,7 @@ class SimilarReleased(Evidence, frozen=True, tag="similar-released"):
         )
 
 
-class Ending(str, enum.Enum):
+class Ending(enum.StrEnum):
     """How a hold ended. The history stores the value."""
 
     RELEASED = "released"
@@ -62,7 +62,7 @@ class Ending(str, enum.Enum):
     UNKNOWN = "unknown"
 
 
-class EndingDetail(str, enum.Enum):
+class EndingDetail(enum.StrEnum):
     """A more detailed `Ending`, which also says how the hold was released if that is known."""
 
     DELETED = "deleted"
