@@ -60,11 +60,11 @@ async def _replay(connection: Connection, clock: Clock) -> Uses | None:
     finally:
         for span in spans:
             span.cancel()
-    return None if None in found else Uses().union(*filter(None, found))
+    return None if None in found else {*uses for uses in found if uses}
 
 
 async def _replay_span(connection: Connection, clock: Clock, first: int, last: int) -> Uses | None:
-    uses = Uses()
+    uses: Uses = set()
     # Every revision changes a key, so one that is missing means that the history is not whole.
     seen = first - 1
     async with aclosing(KeyWatch(connection, clock, b"", first).events()) as events:

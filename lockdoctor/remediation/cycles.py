@@ -134,7 +134,7 @@ class CycleFinder:
         if place not in self._visited:
             self._visited.add(place)
             # Whatever was read until then still counts.
-            with contextlib.suppress(AccessDeniedError, asyncio.TimeoutError):
+            with contextlib.suppress(AccessDeniedError, TimeoutError):
                 await asyncio.wait_for(self._read_queue(*place), TIMEOUT_S)
 
     async def _read_queue(self, queue: QueueId, holder: LeaseId) -> None:

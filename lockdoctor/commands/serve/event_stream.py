@@ -66,9 +66,8 @@ class EventStreams:
                     after = board.last_event_number
                     yield messages
                 try:
-                    await asyncio.wait_for(
-                        board.wait_for_change(seen_version), KEEPALIVE_INTERVAL_S
-                    )
+                    async with asyncio.timeout(KEEPALIVE_INTERVAL_S):
+                        await board.wait_for_change(seen_version)
                 except TimeoutError:
                     yield ": still here\n\n"
         finally:

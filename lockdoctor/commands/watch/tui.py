@@ -110,7 +110,7 @@ class LiveScreen:
         await self._wait_for_change(IDLE_REDRAW_S)
 
     async def _wait_for_change(self, seconds: float) -> None:
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._changed.wait(), seconds)
 
     def _dispatch(self, event: Key | str | LiveState | Size) -> None:

@@ -4,7 +4,6 @@ import enum
 from collections import Counter, OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -389,7 +388,7 @@ def replay_events(
     since: float,
     registry: RecipeRegistry = BUILT_IN,
     *,
-    traces: Mapping[LeaseId, RenewalTrace] = MappingProxyType({}),
+    traces: Mapping[LeaseId, RenewalTrace] = frozendict(),
     forced: Container[Hold] = (),
 ) -> QueueActivityIndex:
     """

@@ -15,12 +15,8 @@ def compile_name_pattern(pattern: bytes) -> re.Pattern[bytes]:
     """Compile a pattern to a regular expression, for use with `fullmatch`."""
     first, *rest = map(re.escape, pattern.split(WILDCARD))
     # Names are untrusted input, so avoid catastrophic backtracking. The earliest match of each
-    # inner part is always the best one, so each part can be matched atomically. Python 3.10 has no
-    # atomic groups; a lookahead plus a backreference has the same effect.
-    inner = (
-        b"(?=(?P<g%d>[^/]*?%b))(?P=g%d)" % (index, part, index)
-        for index, part in enumerate(rest[:-1])
-    )
+    # inner part is always the best one, so each part can be matched atomically.
+    inner = (b"(?>[^/]*?%b)" % part for part in rest[:-1])
     return re.compile(b"".join([first, *inner, *(b"[^/]*" + part for part in rest[-1:])]))
 
 

@@ -2,7 +2,6 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from types import MappingProxyType
 
 from msgspec.structs import replace
 
@@ -118,7 +117,7 @@ def analyze_sessions(
     thresholds: Thresholds,
     window: ScanWindow,
     prior_runs: PriorRuns = NO_PRIOR_RUNS,
-    creators: Mapping[LeaseId, SessionCreator] = MappingProxyType({}),
+    creators: Mapping[LeaseId, SessionCreator] = frozendict(),
 ) -> Iterator[Verdict]:
     """
     Analyze all keyless leases together, and yield the session leaks among them.

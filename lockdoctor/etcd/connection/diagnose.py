@@ -233,7 +233,7 @@ async def _wait_for_alert(reader: asyncio.StreamReader) -> None:
     In TLS 1.3, the rejection comes after the handshake. If a request were already pending, it would
     arrive as a connection reset instead of an alert.
     """
-    with contextlib.suppress(TimeoutError, asyncio.TimeoutError, asyncio.IncompleteReadError):
+    with contextlib.suppress(TimeoutError, asyncio.IncompleteReadError):
         # etcd sends nothing before a request, so this read cannot consume part of a response.
         await asyncio.wait_for(reader.readexactly(1), ALERT_TIMEOUT_S)
 

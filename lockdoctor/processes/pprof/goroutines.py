@@ -217,7 +217,7 @@ def _list_working(stacks: Mapping[int, Stack]) -> Iterator[tuple[int, Goroutine]
     for number, stack in stacks.items():
         frames = _application_frames(stack.frames, limit=None)
         labels = (_classify_function(frame.function) for frame in stack.frames)
-        if frames and _CALL_BY_WAITER_ROLE.keys().isdisjoint(labels):
+        if frames and not any(label in _CALL_BY_WAITER_ROLE for label in labels):
             yield number, Goroutine(frames, stack.started_at, stack.wait, stack.parent_number)
 
 
