@@ -73,8 +73,8 @@ def make_state_directory(path: Path) -> tuple[Path, ...]:
     Returns:
         The directories that were created, outermost first.
     """
-    parent = resolve_links(path).parent
-    if parent != resolve_links(state_directory(os.environ)):
+    parent = path.resolve().parent
+    if parent != state_directory(os.environ).resolve():
         return ()
     missing = takewhile(lambda directory: not directory.exists(), (parent, *parent.parents))
     created = tuple(reversed(list(missing)))
@@ -143,7 +143,7 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
     """
     target = require_own_file(path, kind)
     directory = target.parent
-    if not directory.is_dir() and directory != resolve_links(state_directory(environ)):
+    if not directory.is_dir() and directory != state_directory(environ).resolve():
         raise FileRefusedError(
             f"Cannot write {path}: No such file or directory: {directory}. Create this directory,"
             f" or use another file with {kind.option}."
@@ -171,7 +171,7 @@ def require_own_file(path: Path, kind: FileKind) -> Path:
         FileRefusedError: It is another program's file, or not a regular file. It was not changed.
         OSError: The file cannot be read.
     """
-    target = resolve_links(path)
+    target = path.resolve()
     try:
         # The /dev/fd/63 of `<(command)` exists, but resolves to a name that does not.
         _require_regular(path, kind, (path if path.exists() else target).stat().st_mode)
@@ -198,17 +198,12 @@ def require_own_content(path: Path, kind: FileKind, descriptor: int) -> None:
     status = os.fstat(descriptor)
     _require_regular(path, kind, status.st_mode)
     if status.st_size and not kind.is_ours(
-        resolve_links(path), os.pread(descriptor, kind.header_bytes, 0)
+        path.resolve(), os.pread(descriptor, kind.header_bytes, 0)
     ):
         raise FileRefusedError(
             f"{path} is not a lockdoctor {kind.name}. It was not changed."
             f" Use another file with {kind.option}."
         )
-
-
-def resolve_links(path: Path) -> Path:
-    """Resolve all symlinks in a path, including dangling ones."""
-    return Path(os.path.realpath(path))  # Path.resolve differs before Python 3.13
 
 
 def can_write_in(directory: Path) -> bool:
@@ -335,10 +330,10 @@ def _find_direct_target(path: Path) -> int | str | None:
     Direct targets are /dev/null, standard output, standard error, and inherited pipes such as a
     shell's `>(command)`. If standard output is redirected to a file, that file keeps its content.
     """
-    descriptor_directories = {Path("/dev/fd"), resolve_links(Path("/proc/self/fd"))}
+    descriptor_directories = {Path("/dev/fd"), Path("/proc/self/fd").resolve()}
     # Follow symlinks one at a time: resolving them all would go past /dev/stdout to its target.
     for _ in range(_MAX_LINKS):
-        path = resolve_links(path.parent) / path.name
+        path = path.parent.resolve() / path.name
         if path == Path(os.devnull):
             return os.devnull
         descriptor = _STANDARD_STREAMS.get(path)

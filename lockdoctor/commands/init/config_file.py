@@ -25,7 +25,7 @@ from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size
-from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in, resolve_links
+from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in
 from lockdoctor.runtime.system import lock_file
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
@@ -77,7 +77,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         Raises:
             FileRefusedError: The message says why.
         """
-        target, other = resolve_links(self.path), "Use another file with --config"
+        target, other = self.path.resolve(), "Use another file with --config"
         if self.is_special:
             raise self._refusal("it is not a regular file", other)
         if not target.parent.is_dir():
@@ -188,7 +188,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             FileRefusedError: The file has changed since it was read.
             OutputError: The write failed.
         """
-        target = resolve_links(self.path)
+        target = self.path.resolve()
         creates = not target.exists()
         flags = os.O_RDWR | os.O_NONBLOCK | (os.O_CREAT | os.O_EXCL if creates else 0)
         try:
