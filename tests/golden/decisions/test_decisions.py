@@ -30,6 +30,7 @@ from tests.golden.decisions.commands import (
     fill_in,
     read_empty_history,
 )
+from tests.golden.decisions.cycle_kinds import CYCLE_KINDS
 from tests.golden.decisions.scenes import SCENES, SESSION_SCENES, Clients
 from tests.golden.decisions.sequences import SEQUENCES
 from tests.golden.decisions.session_kinds import SESSION_KINDS
@@ -96,6 +97,13 @@ SCRIPTS = (
     *(("check", f"--treat {how}") for how in ("revoke", "release")),
 )
 """The scripts that run in each kind of session, on a new etcd and on a compacted one."""
+CYCLE_SCRIPTS = (
+    *((f"revoke NAME{flags}", "--yes") for flags in ("", " --force", " --force --how release")),
+    *((f"revoke -p PREFIX{how}", "--yes") for how in HOWS),
+    ("check", "--treat release"),
+)
+"""The same for each kind of cycle. They are fewer, because a long queue is slow to simulate."""
+SCRIPT_SCENES = SESSION_KINDS | CYCLE_KINDS
 
 
 def decide(directory, capfd, scene, command, who, *, is_compacted=False):
@@ -233,12 +241,12 @@ def test_decisions_match_the_record(name, tmp_path, capfd, pytestconfig):
     Approval(Path(__file__).parent, pytestconfig).require({name: record})
 
 
-@pytest.mark.parametrize("name", SESSION_KINDS)
+@pytest.mark.parametrize("name", SCRIPT_SCENES)
 def test_scripts_on_new_and_compacted_etcds_match_the_record(name, tmp_path, capfd, pytestconfig):
-    scene = SESSION_KINDS[name]
+    scene = SCRIPT_SCENES[name]
     lines = describe_scene(scene)
 
-    for command, who in SCRIPTS:
+    for command, who in CYCLE_SCRIPTS if name in CYCLE_KINDS else SCRIPTS:
         run = partial(decide, capfd=capfd, scene=scene, command=command, who=who)
         new = run(tempfile.mkdtemp(dir=tmp_path))
         compacted = run(tempfile.mkdtemp(dir=tmp_path), is_compacted=True)
@@ -286,5 +294,5 @@ def test_repeated_commands_match_the_record(name, tmp_path, capfd, pytestconfig)
 
 def test_every_record_has_a_scene(pytestconfig):
     Approval(Path(__file__).parent, pytestconfig).require_no_others(
-        {*SCENES, *SESSION_SCENES, *SEQUENCES, *(f"scripts/{name}" for name in SESSION_KINDS)}
+        {*SCENES, *SESSION_SCENES, *SEQUENCES, *(f"scripts/{name}" for name in SCRIPT_SCENES)}
     )
