@@ -1,6 +1,7 @@
 """What a report contains about client processes and about etcd's own counters."""
 
 from collections.abc import Mapping, Sequence
+from enum import StrEnum
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -331,6 +332,20 @@ class Listener(NamedTuple):
     """An address that reaches it from here, as in a URL; empty in another network namespace."""
 
 
+class SessionState(StrEnum):
+    """What Go's collector has decided about the concurrency.Session of a lease. Never stored."""
+
+    DROPPED = "dropped"
+    """It was collected, so the process cannot call Unlock or Close. Healthy leaders do this too."""
+    KEPT = "kept"
+    """It survived a collection, as does a leak that is still in a map."""
+    NOT_KNOWN = "not-known"
+    """
+    No collection has examined it, the lease has no Session, memory was skipped, or the language,
+    architecture or layout is untested.
+    """
+
+
 class LocalProcess(Struct, frozen=True, kw_only=True):
     """A process on this host that --pid named or --local found."""
 
@@ -358,6 +373,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """
     Those of `leases` for which the client closed the keepalive channel when etcd lost its leader.
     """
+    sessions: Mapping[LeaseId, SessionState] = frozendict()
+    """Those of `leases` whose session is known to be dropped or kept, whatever their keys are."""
     int_leases: frozenset[LeaseId] = frozenset()
     """
     The leases whose IDs a Python process has as live `int` objects.
@@ -384,6 +401,10 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """
     The identity by which a later run can check whether the process has exited; None if unknown.
     """
+
+    def get_session_state(self, lease: LeaseId) -> SessionState:
+        """Return whether this process still has the Session of a lease."""
+        return self.sessions.get(lease, SessionState.NOT_KNOWN)
 
     @property
     def reply_leases(self) -> frozenset[LeaseId]:
