@@ -593,3 +593,24 @@ def abandoned_sessions(clients):
     idle_pool(clients)
     clients.lock("/l/job")
     clients.repeat(2, lambda: clients.try_lock("/l/job", clients.session(), 1))
+
+
+def lock_briefly(clients, name):
+    """Let three sessions each hold a lock for 10ms of every 3s, so that samples find no key."""
+    for number in range(3):
+        attempt = partial(clients.try_lock, f"{name}{number}", clients.session(), 0.01)
+        clients.cluster.at(clients.cluster.now + 1.77, partial(clients.repeat, 3, attempt))
+
+
+@session_scene(top='max_idle_session = "3s"\n')
+def sessions_lock_elsewhere(clients):
+    """A to C briefly lock under /m/, outside the prefix. D to F are idle past max_idle_session."""
+    lock_briefly(clients, "/m/job")
+    idle_pool(clients)
+
+
+@session_scene(top='max_idle_session = "3s"\n')
+def sessions_lock_under_prefix(clients):
+    """A to C briefly lock under the prefix. D to F are idle past max_idle_session."""
+    lock_briefly(clients, "/l/job")
+    idle_pool(clients)
