@@ -11,7 +11,7 @@ import contextlib
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from functools import cached_property
-from itertools import islice
+from itertools import batched
 from typing import NamedTuple
 
 from lockdoctor.core.inference.watch_events import KeyPut, WatchProgress
@@ -26,10 +26,9 @@ from lockdoctor.core.rules.wait_graph import FIFO_RECIPES, can_deadlock
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.remediation.context import RemediationContext, read_queue
-from lockdoctor.scan.keys.lock_chain import MAX_LOCKS
 
-MAX_SESSIONS = 100
-"""How many of the sessions that queued for a lock are looked up."""
+MAX_CONCURRENT_QUEUES = 100
+"""How many queues are read at once."""
 
 MAX_REVISIONS = 2000
 """How far back a queue's events are read. etcd loads every write in that span to find them."""
@@ -75,12 +74,12 @@ class CycleFinder:
         holder = lock.keys[0]
         queues = {lock.name: _Queue(holder, await self._list_first_sessions(report))}
         pending = queues[lock.name].sessions - {holder.lease_id}
-        seen, room, is_incomplete = {holder.lease_id, *pending}, MAX_LOCKS, False
-        while pending and room:
+        seen, is_incomplete = {holder.lease_id, *pending}, False
+        while pending:
             places, has_unlisted = await self._list_places(pending, lock.name)
-            places, is_incomplete = places[:room], is_incomplete or has_unlisted
-            room -= len(places)
-            await asyncio.gather(*map(self._visit, places))
+            is_incomplete |= has_unlisted
+            for batch in batched(places, MAX_CONCURRENT_QUEUES, strict=False):
+                await asyncio.gather(*map(self._visit, batch))
             found = {
                 place[0].name: self._queues[place] for place in places if place in self._queues
             }
@@ -117,7 +116,7 @@ class CycleFinder:
     ) -> tuple[list[_Place], bool]:
         """Return these sessions' other mutex queues, and whether etcd hid the keys of any."""
         context, places, has_unlisted = self._context, [], False
-        asked = list(islice(sorted(sessions), MAX_SESSIONS))
+        asked = sorted(sessions)
         async for sample in context.cluster.read_leases(asked, with_keys=True):
             names = sample.attached_keys if isinstance(sample, LeaseSample) else ()
             has_unlisted |= names is None
