@@ -27,8 +27,7 @@ Exit status: 0 done, nothing to do, or only planned (as without a terminal or
 BRIEF = {
     SelectionFlags.heading: "--verdict, --min-held, --max, --lock-key, --lock-key-hex,"
     " --quarantine-for; see `lockdoctor man revoke`",
-    OverrideFlags.heading: "--force (--even-if-healthy), --include-outside-keys,"
-    " --max-keys, --whole-prefix",
+    OverrideFlags.heading: "--force, --include-outside-keys, --max-keys, --whole-prefix",
     ExecutionFlags.heading: "--plan, --from-plan, --undo, --pause, --continue-on-error",
     SOURCES_HEADING: "--local, --pid",
     RUN_HEADING: "--window, --timeout, --format, --quiet, --history, --no-history,\n--journal; "

@@ -78,7 +78,7 @@ class OverrideFlags:
 
     heading: ClassVar[str] = "Safety overrides (not implied by --yes)"
     force: bool = option(
-        "--force --even-if-healthy",
+        "--force",
         "Free named targets whatever their status, and let --how revoke delete other keys.",
         False,
     )

@@ -202,6 +202,6 @@ def test_saved_plan_fails_if_corrupt_alarm_is_raised_after_planning(
 
 def _revoke_args(key: str, how: str) -> list[str]:
     return [
-        *("--lock-key", key, f"--prefix={PREFIX}", "--window=0", "--even-if-healthy", "--yes"),
+        *("--lock-key", key, f"--prefix={PREFIX}", "--window=0", "--force", "--yes"),
         *("--how", how),
     ]

@@ -131,7 +131,7 @@ def test_single_key_registrations_are_undetermined_and_not_revoked(
 
     scanned = scan(etcd.endpoint, prefix, LIMIT)
     planned = operator.revoke(b"--prefix", prefix, LIMIT)
-    forced = operator.revoke(b"--prefix", prefix, LIMIT, "--even-if-healthy", b"--lock-key", agent)
+    forced = operator.revoke(b"--prefix", prefix, LIMIT, "--force", b"--lock-key", agent)
     as_lock = operator.revoke(b"--prefix", prefix, LIMIT, "--kind=lock", b"--lock-key", agent)
 
     assert (scanned.status, scanned.findings) == (0, [])

@@ -215,7 +215,7 @@ def test_writer_can_revoke_by_key_and_by_lease(lockdoctor: Runner, auth_etcd: Et
             *what,
             "--prefix=/my-lock/",
             "--window=0",
-            "--even-if-healthy",
+            "--force",
             "--yes",
             "--format=json",
         )
@@ -228,7 +228,7 @@ def test_writer_can_revoke_by_key_and_by_lease(lockdoctor: Runner, auth_etcd: Et
 
 def test_writer_can_undo_and_restore(lockdoctor: Runner, auth_etcd: EtcdServer) -> None:
     key, _ = run(_acquire_lock(auth_etcd, f"{NAME}-restored".encode()))
-    args = ("--lock-key", key, "--prefix=/my-lock/", "--even-if-healthy", "--yes")
+    args = ("--lock-key", key, "--prefix=/my-lock/", "--force", "--yes")
     more = ("--window=0", "--format=json")
 
     def entry(how: str) -> str:

@@ -262,9 +262,7 @@ def test_thousand_sessions_are_revoked_except_one_that_gained_a_key(
         plan = str(tmp_path / "plan.json")
         with GoClient(lockclient, server.endpoint).start("pool", ttl=12, n=1000) as pool:
             pool.wait_for("session", 1000)
-            planned = operator.revoke(
-                "--sessions", "--even-if-healthy", "--max=2000", "--plan", plan
-            )
+            planned = operator.revoke("--sessions", "--force", "--max=2000", "--plan", plan)
             lease_in_use = planned.planned[500]["lease"]
             put(server, b"/late", lease_in_use)
             done = operator.revoke("--from-plan", plan, "--yes", "--pause=1ms")

@@ -278,7 +278,7 @@ def test_full_journal_disk_prevents_any_write(
     with contextlib.suppress(OSError):
         filler.write_bytes(b"x" * shutil.disk_usage(small_disk).total)
     named = [b"--prefix", prefix, b"--lock-key", key]
-    result = operator.revoke(*named, "--even-if-healthy", "--window=0", "--yes")
+    result = operator.revoke(*named, "--force", "--window=0", "--yes")
 
     assert (result.status, result.stdout) == (3, "")
     assert "No space left on device" in result.stderr
@@ -302,7 +302,7 @@ def test_read_only_user_fails_and_is_told_write_access_is_needed(
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
         key = run(prepare(server))
         operator = Operator(tmp_path, server.endpoint)
-        flags = ["--user=reader:secret", "--prefix=/l/", "--window=0", "--even-if-healthy"]
+        flags = ["--user=reader:secret", "--prefix=/l/", "--window=0", "--force"]
         result = operator.revoke(*flags, "--yes", "--lock-key", key)
 
         (target,) = result.targets

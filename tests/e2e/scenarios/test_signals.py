@@ -414,7 +414,7 @@ def test_signal_during_restore_skips_the_remaining_key(
     assert written == [None, "partly" if times == 1 else "unknown"]
 
 
-FORCED = ("--even-if-healthy", "--yes", "--no-history")
+FORCED = ("--force", "--yes", "--no-history")
 
 
 def run_on_terminal(

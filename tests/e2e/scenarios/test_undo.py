@@ -74,7 +74,7 @@ def operator(relay: Relay, tmp_path: Path) -> Operator:
 def quarantine(session: Session) -> tuple[str | bytes, ...]:
     """Return the arguments that quarantine all of a session's holds."""
     where = (f"{session.lease:x}", "--prefix", session.prefix, "--window=0", "--no-history")
-    return (*where, "--even-if-healthy", "--how=quarantine", "--quarantine-for=10m", "--yes")
+    return (*where, "--force", "--how=quarantine", "--quarantine-for=10m", "--yes")
 
 
 def kill_at_write(operator: Operator, relay: Relay, key: bytes, *args: str | bytes) -> None:

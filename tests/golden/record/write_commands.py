@@ -52,7 +52,7 @@ def revoke(shell: Shell) -> None:
 
 def quarantine(shell: Shell) -> None:
     """Take a lock away for a time, and give it back; answer the question at a terminal."""
-    lock = "/my-lock/price --even-if-healthy --how quarantine --quarantine-for 10m"
+    lock = "/my-lock/price --force --how quarantine --quarantine-for 10m"
     shell.run("asked", f"lockdoctor revoke {lock}", typed="yes\n\n")
     shell.run("asked", f"lockdoctor revoke {lock}", typed="/my-lock/price\n")
     shell.run("undone", "lockdoctor revoke --undo 000000000001")
@@ -153,7 +153,7 @@ def mistyped(shell: Shell) -> None:
     ):
         shell.run("revoke", f"lockdoctor revoke --verdict suspected-leak {word}")
     shell.run("show", "lockdoctor show 0001a0bf2a10")
-    lock = "/my-lock/price --even-if-healthy --how quarantine --quarantine-for 1h --yes"
+    lock = "/my-lock/price --force --how quarantine --quarantine-for 1h --yes"
     shell.run("undo", f"lockdoctor revoke {lock}")
     shell.run("undo", "lockdoctor revoke --undo ''")
     shell.run("undo", "lockdoctor revoke --undo 0001")

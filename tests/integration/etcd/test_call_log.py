@@ -91,7 +91,7 @@ def test_verbose_logs_calls_without_secrets(auth_server: EtcdServer, tmp_path: P
     where = ("--endpoints", auth_server.endpoint)
     as_root = (*where, "--user", "root", "--password", PASSWORD)
     target = [f"{lease_id:x}", "--prefix", PREFIX.decode(), "--window=0", "--yes"]
-    target += ["--even-if-healthy", "--kind", "lock"]
+    target += ["--force", "--kind", "lock"]
     with_token = (
         "scan",
         "--prefix",

@@ -67,7 +67,6 @@ def mixed(fixture):
         ("/l/quiet --yes --force", "quiet", "", 0, 0),
         ("/l/quiet /l/leader", "", "quiet", 0, 1),
         ("/l/leader --force", "leader", "", 0, 0),
-        ("/l/leader --even-if-healthy", "leader", "", 0, 0),
     ],
 )
 def test_command_line_selects_expected_targets_and_offers(
