@@ -63,11 +63,12 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
     """Whether a first run, which has no earlier run to compare with, is UNKNOWN instead of OK."""
     problems: tuple[str, ...] = ()
     """Errors that occurred after the scan, such as a failed notification; one sentence each."""
-    remediation: UnattendedResult | None = None
+    # Quoted, or defining the struct would evaluate them, and so load the lazy imports.
+    remediation: "UnattendedResult | None" = None  # noqa: UP037
     """What --treat did after the scan. It does not affect the status."""
     policy: Policy = field(default_factory=Policy)
     """The limits and other settings that were used to classify the locks."""
-    acceptances: Sequence[Acceptance] = ()
+    acceptances: "Sequence[Acceptance]" = ()  # noqa: UP037
 
     @cached_property
     def metrics(self) -> Metrics:

@@ -81,11 +81,12 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
     """The output format for stdout."""
     files: tuple[tuple[str, Path], ...] = ()
     """The (format, path) of each output file."""
-    ping: Ping | None = None
-    job: Job | None = None
+    # Quoted, or defining the struct would evaluate them, and so load the lazy imports.
+    ping: "Ping | None" = None  # noqa: UP037
+    job: "Job | None" = None  # noqa: UP037
     """Identifies the record of sent alerts. Set only with --changes or --notify."""
-    notifier: Notifier | None = None
-    changes: ChangePrinter | None = None
+    notifier: "Notifier | None" = None  # noqa: UP037
+    changes: "ChangePrinter | None" = None  # noqa: UP037
     """The printer for --changes. If it is set, `stdout_format` is not used."""
     is_quiet: bool = False
     cluster: str = ""

@@ -6,7 +6,6 @@ versions.
 """
 
 import errno
-import importlib.metadata
 import itertools
 import os
 import platform
@@ -28,7 +27,7 @@ from lockdoctor.commands.check import changes
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.runtime import thread
+from lockdoctor.runtime import diagnostics, thread
 from lockdoctor.runtime.clock import SystemClock
 from tests.golden.record.connection import connection_to
 from tests.support.factories.history import a_clock
@@ -99,8 +98,8 @@ def _pin_environment(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir="/home/ops", pw_name="alice"))
     patch.setattr(os, "getpid", lambda: 4_200_000)  # more than Linux gives
     patch.setattr(platform, "python_version", lambda: "PYTHON")
-    patch.setattr(importlib.metadata, "version", lambda _: "VERSION")
-    patch.setattr(importlib.metadata, "requires", lambda _: ["library>=1"])
+    patch.setattr(diagnostics, "version", lambda _: "VERSION")
+    patch.setattr(diagnostics, "requires", lambda _: ["library>=1"])
 
 
 class _InlineThread:

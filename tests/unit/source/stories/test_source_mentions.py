@@ -224,7 +224,10 @@ def test_search_without_a_result_counts_its_files(tmp_path):
 def test_search_needs_no_extra_and_names_it_only_where_it_would_help(
     files, warning_count, tmp_path, monkeypatch
 ):
-    monkeypatch.setitem(sys.modules, "lockdoctor.source.by_lint.source_map", None)
+    def lack_extra(_sources):
+        raise ImportError
+
+    monkeypatch.setattr("lockdoctor.source.by_lint.loading.map_source_sessions", lack_extra)
     monkeypatch.setitem(sys.modules, "tree_sitter_java", None)
 
     report, warnings = scan(tmp_path, files)
