@@ -38,8 +38,8 @@ from lockdoctor.core.rules.holder_waits import Blockers, TimedQueue, Waits
 from lockdoctor.core.rules.wait_graph import (
     Cycle,
     WaitEdge,
-    WaitGraph,
     can_deadlock,
+    find_standing_cycles,
     map_awaited_locks,
 )
 
@@ -137,12 +137,13 @@ def analyze_waits(
             return _note_wait(report, queued_for[lock_id])
         return report
 
-    tried, cycles = recent.waits.map_tried_locks(), list(recent.waits.find_mutual_waits())
-    mutual = {session for sessions, _ in cycles for session in sessions}
+    tried, cycles = recent.waits.map_tried_locks(), recent.waits.find_mutual_waits()
+    mutual = {session for cycle in cycles for session in cycle.sessions}
     adjusted = [_add_attempts(adjust(report), tried, mutual) for report in reports]
     # A cycle of standing waits has its own verdict or note.
     explained = {lock.name for lock in deadlocks}.union(*(note.locks for note in notes))
-    retries = (names for group, names in cycles if len(group) > 1 and explained.isdisjoint(names))
+    shared = ({lock.name for lock in cycle.locks} for cycle in cycles if len(cycle.sessions) > 1)
+    retries = filter(explained.isdisjoint, shared)
     session_waits = SessionWaits(
         recent.waits.map_queued_sessions(), tuple(sorted(map(sorted, retries)))
     )
@@ -210,10 +211,10 @@ class _WaitAnalyzer:
         If every hold in a cycle is still within the limit of its own [[lock]] table, the cycle gets
         a note instead of a verdict, because those jobs may still finish.
         """
-        graph = WaitGraph(self.contended, self.waits.has_lasted)
+        cycles = find_standing_cycles(self.contended, self.waits.has_lasted)
         deadlocks, excused = {}, []
-        for cycle in self._find_lasting_cycles(graph):
-            locks = graph.find_involved_locks(cycle)
+        for cycle in self._drop_expiring(cycles):
+            locks = cycle.locks
             # Limits never excuse a cycle with one edge: a job that waits for itself cannot finish.
             if len(cycle.edges) > 1 and all(map(self._is_within_own_limit, locks)):
                 excused.append(CycleNote(_name_locks(cycle), is_excused=True))
@@ -246,14 +247,13 @@ class _WaitAnalyzer:
             if report.record is None and not report.gave_up_count
             if not (released_families and family_of(report.lock.id) in released_families)
         )
-        for cycle in self._find_lasting_cycles(WaitGraph(locks)):
+        for cycle in self._drop_expiring(find_standing_cycles(locks)):
             if self._measure_cycle_age_s(cycle) < self.waits.min_age_s:
                 return [CycleNote(_name_locks(cycle), is_excused=False)]
         return []
 
-    def _find_lasting_cycles(self, graph: WaitGraph) -> Iterator[Cycle]:
+    def _drop_expiring(self, cycles: Iterable[Cycle]) -> Iterator[Cycle]:
         """Yield the cycles that will not be broken by a lease expiring."""
-        cycles = graph.find_cycles()
         return (cycle for cycle in cycles if not any(map(self._is_expiring, cycle.edges)))
 
     def _is_within_own_limit(self, lock: LockId) -> bool:

@@ -13,8 +13,7 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, LockKey
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.core.report.strong_components import find_strong_components
-from lockdoctor.core.rules.wait_graph import map_awaited_locks
+from lockdoctor.core.rules.wait_graph import Cycle, Queue, find_cycles, map_awaited_locks
 
 
 class TimedQueue(NamedTuple):
@@ -96,19 +95,9 @@ class Waits:
                 queued.setdefault(lock.name, set()).update(sessions)
         return queued
 
-    def find_mutual_waits(self) -> Iterator[tuple[set[LeaseId], set[bytes]]]:
-        """Yield each group of sessions whose waits or attempts form a cycle, and its locks."""
-        # Only a session that blocks a lock can be in a cycle, and most waiters block none.
-        holders = {queue.lock.keys[0].lease_id for queue in self.queues.values()}
-        queued: dict[LeaseId, list[Lock]] = {}
-        for lock, sessions in self._list_waits():
-            for session in sessions & holders:
-                queued.setdefault(session, []).append(lock)
-        ahead = {it: [lock.keys[0].lease_id for lock in locks] for it, locks in queued.items()}
-        for sessions in map(set, find_strong_components(ahead)):
-            # A session's other locks are not in the cycle, because none of its members wants them.
-            awaited = (lock for session in sessions for lock in queued[session])
-            yield sessions, {lock.name for lock in awaited if lock.keys[0].lease_id in sessions}
+    def find_mutual_waits(self) -> list[Cycle]:
+        """Return the cycles that waits and attempts form, even if none of the waits has lasted."""
+        return find_cycles(self._list_waits())
 
     def find_blockers(self) -> Blockers:
         """Return the sessions that are behind a stuck hold, or have waited for long."""
@@ -120,19 +109,19 @@ class Waits:
                 stuck_holds.setdefault(session, []).append(revision)
         return Blockers(stuck_holds, long_waiters)
 
-    def _list_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
+    def _list_waits(self) -> Iterator[Queue]:
         yield from self._list_stuck_locks()
         yield from self._list_long_waits()
 
-    def _list_long_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
+    def _list_long_waits(self) -> Iterator[Queue]:
         """Yield each lock with the sessions that have long waited, even in a busy queue."""
         for queue in self.queues.values():
             # Not `min_age_s`: any wait for a busy lock can last for the whole of a short run.
             keys = (key for key in queue.lock.waiters if queue.waited_s[key.key] >= MIN_WAIT_AGE_S)
             sessions = {key.lease_id for key in keys}.intersection(queue.sessions)
-            yield queue.lock, _drop_owners(queue.lock, sessions)
+            yield _drop_owners(queue.lock, sessions)
 
-    def _list_stuck_locks(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
+    def _list_stuck_locks(self) -> Iterator[Queue]:
         """
         Yield each lock whose hold is stuck, with the sessions that have queued behind it.
 
@@ -141,11 +130,11 @@ class Waits:
         """
         for queue in self.queues.values():
             if queue.looks_leaked or queue.held_s >= self.min_age_s:
-                yield queue.lock, _drop_owners(queue.lock, queue.sessions)
+                yield _drop_owners(queue.lock, queue.sessions)
 
 
-def _drop_owners(lock: Lock, sessions: Iterable[LeaseId]) -> set[LeaseId]:
-    """Return the sessions without the lock's own holders, which queued before they acquired it."""
+def _drop_owners(lock: Lock, sessions: Iterable[LeaseId]) -> Queue:
+    """Return a queue without the lock's own holders, which queued before they acquired it."""
     # A session that holds /a/b and queues for /a is a real waiter, behind its own key.
     owners = () if lock.foreign_holder else lock.owners
-    return set(sessions).difference(key.lease_id for key in owners)
+    return Queue(lock, set(sessions).difference(key.lease_id for key in owners))

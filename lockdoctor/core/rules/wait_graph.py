@@ -1,9 +1,12 @@
 """
-The wait-for graph of sessions: find deadlock cycles, and locks blocked behind other locks.
+The wait-for graph of sessions: find cycles, and locks blocked behind other locks.
+
+`find_cycles` is the one search for cycles. Its callers differ only in which waits they count: those
+that have lasted, for a deadlock; attempts too, for a cycle of retries or before a write.
 
 The nodes are sessions (leases). A session is not a thread: a whole process often shares one. Two
 healthy replicas can therefore appear to wait for each other for a moment, when different goroutines
-hold and wait. To rule that out, the graph contains only waits that have lasted: the hold ahead was
+hold and wait. To rule that out, a deadlock needs waits that have lasted: the hold ahead was
 unchanged for long enough, and the waiter kept its key.
 
 A cycle consists only of waits for holders. In Go's recipe, a waiter also waits for the waiters
@@ -16,14 +19,14 @@ Time and memory are proportional to the number of keys.
 Source: waitDeletes in etcd's client/v3/concurrency/key.go.
 """
 
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import count
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey, Recipe
 from lockdoctor.core.report.strong_components import find_strong_components
 
@@ -37,32 +40,42 @@ class WaitEdge(NamedTuple):
     """The session that holds the lock."""
 
 
-class Cycle(Struct, frozen=True, kw_only=True):
-    """A deadlock: sessions that each wait for another of them."""
+class Queue(NamedTuple):
+    """A held lock, and the sessions that count as waiting for it."""
 
-    edges: tuple[WaitEdge, ...]
-    """One short cycle, in order: each edge's waiter waits for the next edge's waiter."""
-    sessions: frozenset[LeaseId]
-    """All deadlocked sessions. If several cycles overlap, there are more than `edges` shows."""
+    lock: Lock
+    sessions: Collection[LeaseId]
 
 
-def _trace_cycle(start: LeaseId, reached_by: Mapping[LeaseId, WaitEdge]) -> list[WaitEdge]:
-    """Return the cycle through `start`, given the edge by which a search reached each session."""
-    edges = [reached_by[start]]
-    while edges[-1].waiter != start:
-        edges.append(reached_by[edges[-1].waiter])
-    return edges[::-1]
+class Cycle(Struct, frozen=True, dict=True):
+    """Sessions that each wait for another of them. Cycles that share a session count as one."""
 
+    waits: Sequence[WaitEdge]
+    """Every wait of one of the sessions for another, sorted by lock name."""
 
-def _rotate_to_lowest_name(cycle: list[WaitEdge]) -> list[WaitEdge]:
-    """Rotate a cycle to begin at its lowest lock name, so that it is always listed the same way."""
-    first = min(range(len(cycle)), key=lambda index: (cycle[index].lock.name, cycle[index].waiter))
-    return cycle[first:] + cycle[:first]
+    @cached_property
+    def sessions(self) -> frozenset[LeaseId]:
+        return frozenset(wait.waiter for wait in self.waits)
 
+    @cached_property
+    def locks(self) -> frozenset[LockId]:
+        """The locks that one of the sessions holds, and one waits for."""
+        return frozenset(wait.lock.id for wait in self.waits)
 
-def _list_waits(edges: Sequence[WaitEdge]) -> list[tuple[bytes, LeaseId]]:
-    """Return (lock name, waiter) for each edge, which serves as a cycle's sort key."""
-    return [(edge.lock.name, edge.waiter) for edge in edges]
+    @cached_property
+    def edges(self) -> tuple[WaitEdge, ...]:
+        """
+        One short ring of the waits, in order: each edge's waiter waits for the next edge's waiter.
+
+        The search starts from the MAX_SEARCH_STARTS sessions that are part of the most waits.
+        """
+        by_waiter = defaultdict(list)
+        for wait in self.waits:
+            by_waiter[wait.waiter].append(wait)
+        counts = Counter(session for it in self.waits for session in (it.waiter, it.waits_for))
+        starts = sorted(counts, key=lambda session: (-counts[session], session))
+        rings = (_find_ring(start, by_waiter) for start in starts[:MAX_SEARCH_STARTS])
+        return min(rings, key=lambda ring: (len(ring), _list_waits(ring)))
 
 
 MAX_SEARCH_STARTS = 16
@@ -132,111 +145,67 @@ def map_awaited_locks(locks: Sequence[Lock], has_lasted: HasLasted) -> dict[Lock
     }
 
 
-class WaitGraph:
+def find_cycles(queues: Iterable[Queue]) -> list[Cycle]:
+    """Return the cycles of waits in some queues. The caller decides which waits count."""
+    by_name = sorted(queues, key=lambda queue: queue.lock.name)
+    holders = [queue.lock.keys[0].lease_id for queue in by_name]
+    # Only a session that holds a lock can be in a cycle, and most waiters hold none. Keys without
+    # a lease are no session, although they share an ID.
+    candidates = set(holders) - {NO_LEASE}
+    waits = [
+        WaitEdge(session, queue.lock, holder)
+        for queue, holder in zip(by_name, holders, strict=True)
+        for session in sorted(candidates.intersection(queue.sessions))
+    ]
+    ahead = defaultdict(list)
+    for wait in waits:
+        ahead[wait.waiter].append(wait.waits_for)
+    components = find_strong_components(ahead)
+    index_of = {session: index for index, members in enumerate(components) for session in members}
+    inside: list[list[WaitEdge]] = [[] for _ in components]
+    for wait in waits:
+        if wait.waiter in index_of and index_of[wait.waiter] == index_of.get(wait.waits_for):
+            inside[index_of[wait.waiter]].append(wait)
+    return list(map(Cycle, inside))
+
+
+def find_standing_cycles(
+    locks: Iterable[Lock], has_lasted: HasLasted = lambda _lock, _key: True
+) -> list[Cycle]:
     """
-    The graph of which session waits for which.
+    Return the cycles among the keys that are queued now, sorted by lock name.
 
-    Internally a lock is identified by its index in `_locks`. Position 0 in its queue is the holder.
+    Args:
+        has_lasted: Selects the holders and waiters that have lasted long enough to count. The
+            others are dropped before the search, because a short-lived cycle of busy locks could
+            otherwise hide a real deadlock between the same sessions.
     """
-
-    def __init__(
-        self,
-        locks: Iterable[Lock],
-        has_lasted: HasLasted = lambda _lock, _key: True,
-    ) -> None:
-        """
-        Build the graph of the locks that have waiters.
-
-        Args:
-            has_lasted: Selects the holders and waiters that have lasted long enough to count. The
-                others are dropped before the search, because a short-lived cycle of busy locks
-                could otherwise hide a real deadlock between the same sessions.
-        """
-        held = (lock for lock in locks if can_deadlock(lock) and has_lasted(lock, lock.keys[0]))
-        contended = (lock for lock in held if lock.waiters)
-        self._locks = sorted(contended, key=lambda lock: lock.name)
-        # Give each key without a lease its own node. Real lease IDs have 64 bits, so these fake IDs
-        # cannot collide with them.
-        fake_ids = count(2**64)
-        # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
-        self._queues = [
-            [
-                key.lease_id if key.has_lease else LeaseId(next(fake_ids))
-                for key in lock.keys
-                if has_lasted(lock, key)
-            ]
-            for lock in self._locks
-        ]
-        # For each session, (index of the lock, position in its queue) for all of its keys.
-        self._positions: dict[LeaseId, list[tuple[int, int]]] = {}
-        for index, queue in enumerate(self._queues):
-            for position, lease in enumerate(queue):
-                self._positions.setdefault(lease, []).append((index, position))
-
-    def find_cycles(self) -> list[Cycle]:
-        """Return the deadlocks, sorted by lock name. Cycles that share sessions count as one."""
-        # Every cycle needs a session that has more than one queue position.
-        if not any(map(self._is_in_several_queues, self._positions)):
-            return []
-        components = map(frozenset, find_strong_components(_link_to_holders(self._queues)))
-        cycles = (Cycle(edges=self._find_short_cycle(it), sessions=it) for it in components)
-        return sorted(cycles, key=lambda cycle: _list_waits(cycle.edges))
-
-    def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
-        """
-        Return the locks whose holder and at least one waiter are sessions of the deadlock.
-
-        If several cycles overlap, this includes locks that are not in `cycle.edges`.
-        """
-        held = {index for session in cycle.sessions for index in self._find_held_locks(session)}
-        return frozenset(
-            self._locks[index].id
-            for index in held
-            if not cycle.sessions.isdisjoint(self._queues[index][1:])
-        )
-
-    def _find_held_locks(self, lease: LeaseId) -> list[int]:
-        """Return the indexes of the locks that a session holds."""
-        return [index for index, position in self._positions[lease] if not position]
-
-    def _is_in_several_queues(self, lease: LeaseId) -> bool:
-        """Return whether a session has more than one queue position. Every cycle needs one."""
-        return len(self._positions[lease]) > 1
-
-    def _find_short_cycle(self, sessions: frozenset[LeaseId]) -> tuple[WaitEdge, ...]:
-        """
-        Return a short cycle among `sessions`, beginning at its lowest lock name.
-
-        The search starts from the MAX_SEARCH_STARTS sessions that are in the most queues.
-        """
-        starts = sorted(sessions, key=lambda lease: (-len(self._positions[lease]), lease))
-        paths = (self._search_cycle(start, sessions) for start in starts[:MAX_SEARCH_STARTS])
-        cycles = (_rotate_to_lowest_name(path) for path in paths if path)
-        shortest = min(cycles, key=lambda edges: (len(edges), _list_waits(edges)))
-        return tuple(shortest)
-
-    def _search_cycle(self, start: LeaseId, inside: frozenset[LeaseId]) -> list[WaitEdge] | None:
-        """Return the shortest cycle from `start` within `inside`, by breadth-first search."""
-        reached_by: dict[LeaseId, WaitEdge] = {}  # the edge that first led to each session
-        pending = deque([start])
-        while pending:
-            session = pending.popleft()
-            for index, position in self._positions[session]:
-                # A waiter waits for the holder, at position 0, and not for the waiters ahead of it.
-                holder = self._queues[index][0]
-                if not position or holder not in inside or holder in reached_by:
-                    continue
-                reached_by[holder] = WaitEdge(session, self._locks[index], holder)
-                if holder == start:
-                    return _trace_cycle(start, reached_by)
-                pending.append(holder)
-        return None
+    queues = (
+        Queue(lock, [key.lease_id for key in lock.waiters if has_lasted(lock, key)])
+        for lock in locks
+        if lock.waiters and can_deadlock(lock) and has_lasted(lock, lock.keys[0])
+    )
+    return sorted(find_cycles(queues), key=lambda cycle: _list_waits(cycle.edges))
 
 
-def _link_to_holders(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:
-    """Return an edge from each waiter to the holder of its lock."""
-    edges: dict[LeaseId, list[LeaseId]] = {}
-    for queue in queues:
-        for waiter in queue[1:]:
-            edges.setdefault(waiter, []).append(queue[0])
-    return edges
+def _find_ring(start: LeaseId, waits: Mapping[LeaseId, list[WaitEdge]]) -> tuple[WaitEdge, ...]:
+    """Return the shortest ring through a session of a cycle, by breadth-first search."""
+    reached_by: dict[LeaseId, WaitEdge] = {}  # the edge that first led to each session
+    pending = deque([start])
+    while start not in reached_by:
+        for wait in waits[pending.popleft()]:
+            if wait.waits_for not in reached_by:
+                reached_by[wait.waits_for] = wait
+                pending.append(wait.waits_for)
+    ring = deque([reached_by[start]])
+    while ring[0].waiter != start:
+        ring.appendleft(reached_by[ring[0].waiter])
+    # Begin at the lowest lock name, so that a ring is always listed the same way.
+    names = _list_waits(ring)
+    ring.rotate(-names.index(min(names)))
+    return tuple(ring)
+
+
+def _list_waits(edges: Iterable[WaitEdge]) -> list[tuple[bytes, LeaseId]]:
+    """Return (lock name, waiter) for each edge, which serves as a ring's sort key."""
+    return [(edge.lock.name, edge.waiter) for edge in edges]

@@ -12,7 +12,12 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
-from lockdoctor.core.rules.wait_graph import Cycle, WaitGraph, list_links, map_awaited_locks
+from lockdoctor.core.rules.wait_graph import (
+    Cycle,
+    find_standing_cycles,
+    list_links,
+    map_awaited_locks,
+)
 from tests.support.analysis.graphs import mutually_reachable, reach_from
 from tests.support.effort import examples
 from tests.support.factories.reports import a_key
@@ -35,7 +40,7 @@ def a_queue(name: bytes, leases: Sequence[int], kind: Kind = Kind.LOCK) -> Lock:
 
 
 def cycles(queues: Queues) -> list[Cycle]:
-    return WaitGraph(mutexes(queues)).find_cycles()
+    return find_standing_cycles(mutexes(queues))
 
 
 def tree_rows(locks: list[Lock]) -> list[BlockedLock]:
@@ -74,11 +79,10 @@ def test_young_hold_or_wait_hides_no_cycle(young: int) -> None:
         return not (lock.name.startswith(b"busy") and key.lease_id == young)
 
     locks = mutexes({"x": [1, 2], "y": [2, 1], "busy-a": [1, 3], "busy-b": [3, 1]})
-    graph = WaitGraph(locks, has_lasted)
-    (cycle,) = graph.find_cycles()
+    (cycle,) = find_standing_cycles(locks, has_lasted)
 
     assert cycle.sessions == {1, 2}
-    assert {lock.name for lock in graph.find_involved_locks(cycle)} == {b"x", b"y"}
+    assert {lock.name for lock in cycle.locks} == {b"x", b"y"}
 
 
 def test_other_waiters_are_not_part_of_the_cycle() -> None:
@@ -96,7 +100,7 @@ def test_session_behind_its_own_key_is_a_cycle() -> None:
         name=b"/a", recipe=Recipe.GO_MUTEX, kind=Kind.LOCK, holder=inner, waiters=(outer,),
         foreign_holder=True,
     )  # fmt: skip
-    (cycle,) = WaitGraph([lock]).find_cycles()
+    (cycle,) = find_standing_cycles([lock])
 
     assert edges(cycle) == [(7, "/a", 7)]
 
@@ -105,20 +109,20 @@ def test_keys_without_a_lease_do_not_form_a_cycle() -> None:
     first = a_queue(b"a", [NO_LEASE, 1])
     second = a_queue(b"b", [1, NO_LEASE])
 
-    assert WaitGraph([first, second]).find_cycles() == []
+    assert find_standing_cycles([first, second]) == []
 
 
 def test_election_does_not_form_a_cycle() -> None:
     """A candidate campaigns in the background, so waiting does not block its work."""
     work, election = a_queue(b"a", [1, 2]), a_queue(b"b", [2, 1], Kind.ELECTION)
 
-    assert WaitGraph([work, election]).find_cycles() == []
+    assert find_standing_cycles([work, election]) == []
 
 
 def test_read_write_lock_does_not_form_a_cycle() -> None:
     shared = replace(a_queue(b"b", [2, 1]), recipe=Recipe.RW_MUTEX)
 
-    assert WaitGraph([a_queue(b"a", [1, 2]), shared]).find_cycles() == []
+    assert find_standing_cycles([a_queue(b"a", [1, 2]), shared]) == []
 
 
 def test_disjoint_cycles_are_reported_separately_in_lock_order() -> None:
@@ -228,8 +232,7 @@ def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
     leases = list(range(10, 100_010))
     locks = mutexes({"a": [1, *leases, 2], "b": [2, 1]})
     started = time.process_time()
-    graph = WaitGraph(locks)
-    (cycle,) = graph.find_cycles()
+    (cycle,) = find_standing_cycles(locks)
     tree = tree_rows(locks)
 
     assert cycle.sessions == {1, 2}
@@ -240,7 +243,7 @@ def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
 def test_long_queue_needs_under_2_kb_per_waiter() -> None:
     locks = mutexes({"a": [1, *range(10, 10_010), 2], "b": [2, 1]})
     tracemalloc.start()
-    WaitGraph(locks).find_cycles()
+    find_standing_cycles(locks)
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 
