@@ -435,7 +435,7 @@ def render_target_result(
     headline = f"Deleted the {keys} of {format_target_name(target)}." if is_kept else ""
     yield Text.assemble(line, _render_outcome(result, headline))
     for queue in result.queues:
-        if will_watch and queue.handover:
+        if (will_watch and queue.handover) or queue.is_taken_back:  # the outcome has said that
             continue
         sentence = describe_new_holder(queue, target, is_named=len(result.queues) > 1)
         yield indented(sentence) if is_named else Text(sentence)

@@ -31,6 +31,8 @@ class CurrentState(Struct, frozen=True, kw_only=True):
 
     raft_term: int | None
     """The highest raft term in any response; None if no response included one."""
+    revision: int = 0
+    """The cluster's revision when the target's queues were read; 0 for a keyless lease."""
     lease: Sample | FailedSample | None
     """The lease and its keys; None if the target has no lease. A failed sample is not a change."""
     keys: Mapping[bytes, LockKey]

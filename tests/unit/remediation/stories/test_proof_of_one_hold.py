@@ -1,9 +1,14 @@
 """The default write revokes a lease only while etcd's history shows just the selected hold."""
 
+import asyncio
+
 import pytest
 
+from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.remediation import prompt
+from lockdoctor.remediation import prompt, proof_watch
+from tests.support.commands.incident import keys_of, unwrapped
+from tests.support.commands.races import after_first_write
 
 LOCK, OVER = "/shop/a", "--max-hold 1s"
 
@@ -67,3 +72,76 @@ def test_saved_plan_with_how_needs_no_proof(incident):
     incident.run("revoke --from-plan plan.json --yes")
 
     assert incident.cluster.lease_ids == set()
+
+
+PACED = f"revoke -p /shop/ {OVER} --yes --pause 30s"
+
+
+@pytest.mark.parametrize(("happens", "is_revoked"), MEANWHILE.values(), ids=MEANWHILE)
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_proof_is_checked_again_after_a_pause(incident, happens, is_revoked, is_saved):
+    first, second = incident.lock("/shop/first"), incident.lock("/shop/second")
+    if is_saved:
+        incident.run(f"revoke -p /shop/ {OVER} --plan plan.json")
+
+    with after_first_write(incident, 10, lambda: happens(incident, second)):
+        screen = incident.run(
+            "revoke --from-plan plan.json --yes --pause 30s" if is_saved else PACED
+        )
+
+    assert incident.cluster.lease_ids & {first, second} == (set() if is_revoked else {second})
+    assert (f"/shop/second/{second:x}" in keys_of(incident)) is not is_revoked
+    assert ("no longer proven" in unwrapped(screen)) is not is_revoked
+    assert incident.status == (0 if is_revoked else 1)
+
+
+def test_job_during_a_pause_spares_only_its_own_session_and_needs_no_replay(incident):
+    _, used, _ = (incident.lock(f"/shop/{name}") for name in "abc")
+
+    with after_first_write(incident, 10, lambda: incident.job("/other/job", used)):
+        incident.run(PACED)
+
+    assert (incident.cluster.lease_ids, incident.cluster.replays) == ({used}, 1)
+
+
+async def fail_to_watch():
+    raise ClusterUnreachableError("etcd does not respond")
+
+
+@pytest.mark.foresees_failures
+@pytest.mark.parametrize(("trouble", "timeout_s"), [(fail_to_watch, 60), (asyncio.Future, 0.01)])
+def test_watch_that_does_not_catch_up_is_no_proof(incident, trouble, timeout_s):
+    _, *later = (incident.lock(f"/shop/{name}") for name in "abc")
+
+    async def watch(_, prefix, revision):
+        if not prefix:
+            await trouble()
+        async for event in incident.cluster.watch(prefix, revision):
+            yield event
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdCluster, "watch", watch)
+        patch.setattr(proof_watch, "CATCH_UP_TIMEOUT_S", timeout_s)
+        incident.run(PACED)
+
+    assert (incident.cluster.lease_ids, incident.status) == (set(later), 1)
+
+
+def test_waiter_that_acquires_its_lock_while_the_watch_catches_up_is_spared(incident):
+    incident.lock("/shop/a")
+    holder, waiter = incident.lock("/shop/b"), incident.lock("/shop/b")
+    (first,) = (key for key in keys_of(incident) if key.startswith("/shop/a/"))
+
+    async def watch(_, prefix, revision):
+        if not prefix:
+            incident.unlock("/shop/b", holder)
+            await incident.cluster.clock.sleep(0.1)
+        async for event in incident.cluster.watch(prefix, revision):
+            yield event
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdCluster, "watch", watch)
+        keys = f"--lock-key {first} --lock-key /shop/b/{waiter:x}"
+        incident.run(f"revoke {keys} --force --yes")
+
+    assert (keys_of(incident), incident.status) == ({f"/shop/b/{waiter:x}"}, 1)
