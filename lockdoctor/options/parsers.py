@@ -92,7 +92,7 @@ def time_limit(raw: str | float) -> float:
 
 
 def positive_int(raw: str | int) -> int:
-    """Parse a positive integer, with the same error message in every typer version."""
+    """Parse a positive integer."""
     try:
         number = int(raw)
     except ValueError:

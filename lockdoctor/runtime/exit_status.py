@@ -9,7 +9,7 @@ from lockdoctor.errors import ConfigError, FileRefusedError, LockdoctorError
 lazy from lockdoctor.core.report.report import Report
 
 _UsageError = cast("type[Any]", typer.BadParameter.__base__)
-"""click's UsageError, which typer does not export, whether it bundles click or depends on it."""
+"""click's UsageError, which typer does not export."""
 
 
 class ExitStatus(enum.IntEnum):

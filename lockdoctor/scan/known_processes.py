@@ -62,7 +62,7 @@ class KnownProcesses:
 
     def find_exits(self, now: float) -> Mapping[LeaseId, float]:
         """Return the leases whose processes have all exited, with when that was first noticed."""
-        known = set[ProcessId]().union(*self.by_lease.values())
+        known = {*processes for processes in self.by_lease.values()}
         unchecked = known.difference(self._exited_at)
         self._exited_at.update(dict.fromkeys(filter(self._has_exited, unchecked), now))
         exits = {}

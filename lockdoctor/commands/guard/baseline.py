@@ -17,7 +17,7 @@ _KINDS = {kind.value: kind for kind in LeftoverKind}
 _GUESSED_KINDS = (LeftoverKind.KEY, LeftoverKind.LOCK)
 _COUNT = re.compile(r"[1-9][0-9]{0,17}")
 
-_Pattern = tuple[LeftoverKind, str]
+type _Pattern = tuple[LeftoverKind, str]
 
 
 def parse_baseline(text: str) -> tuple[BaselineEntry, ...]:

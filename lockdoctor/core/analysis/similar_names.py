@@ -23,7 +23,7 @@ _GRAM = 3
 _ACCENT = re.compile(r"[\u0300-\u036f]")
 _WORD = re.compile(r"[^\W\d_]+|\d+|\*")
 
-Words = tuple[str, ...]
+type Words = tuple[str, ...]
 
 
 class NameIndex:

@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -43,7 +42,7 @@ class _Queue(Struct, gc=False):
     """The oldest key under the lock's name that is not part of its queue."""
 
 
-_Queues = dict[Recipe, dict[bytes, _Queue]]
+type _Queues = dict[Recipe, dict[bytes, _Queue]]
 """Queues by recipe, and then by lock name."""
 
 
@@ -186,7 +185,7 @@ def _build_locks(queues: _Queues, prefix: bytes) -> Iterator[Lock]:
     # Most queues have one key. Copying an equivalent lock is faster than building each from
     # scratch.
     templates: dict[object, Lock] = {}
-    for name, queue in chain.from_iterable(by_name.items() for by_name in queues.values()):
+    for name, queue in (*by_name.items() for by_name in queues.values()):
         key = queue.keys[0]
         # A name shorter than the prefix means that part of the queue may not have been read.
         if len(queue.keys) > 1 or queue.foreign or len(name) < len(prefix):
@@ -339,7 +338,7 @@ def _assign_foreign_keys(queues: _Queues) -> None:
     """Set `foreign` on each Go mutex queue to the oldest unrelated key under the mutex's name."""
     mutexes = queues[Recipe.GO_MUTEX]
     min_length = min(map(len, mutexes), default=0)
-    for own_queue in chain.from_iterable(by_name.values() for by_name in queues.values()):
+    for own_queue in (*by_name.values() for by_name in queues.values()):
         for key in own_queue.keys:
             # Any ancestor directory of the key may be the name of a mutex.
             name = key.key

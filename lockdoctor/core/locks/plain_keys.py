@@ -28,7 +28,7 @@ The maximum number of plain keys with lock-like names to keep per top-level dire
 If there are more than this, they are probably data.
 """
 
-MayMatter = Callable[[bytes], bool]
+type MayMatter = Callable[[bytes], bool]
 """Tests whether a key without a lease could be more than plain data, judging by its name."""
 
 

@@ -32,7 +32,7 @@ class CachedVerdict(NamedTuple):
     raft_term: int
 
 
-CachedLock = tuple[LockKey, CachedVerdict]
+type CachedLock = tuple[LockKey, CachedVerdict]
 
 
 class StoredCache(Struct, frozen=True, kw_only=True):
