@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Save one file of each kind that users store, written by this version, for the upgrade tests of later versions.
-# LOCKDOCTOR is the program (default: the one in .venv). Run this once per release, before tagging.
+# LOCKDOCTOR is the program (default: the one in .venv). Run this before tagging a release that changes a format.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -5,25 +5,8 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-COMMITS = {
-    "0.4.0": "b6ceaa25",
-    "0.6.0": "e12c5a1c",
-    "0.7.0": "087901f5",
-    "0.8.0": "b4f33474",
-    "0.9.0": "84783b13",
-    "0.10.0": "7288b80a",
-    "0.11.0": "b89c7dae",
-    "0.12.0": "56fbfffd",
-    "0.13.0": "f2de818a",
-    "0.14.0": "316f3049",
-    "1.0.0": "975295ab",
-    "1.1.0": "f8039b82",
-    "1.2.0": "9f1b815d",
-    "1.3.0": "a50f85f4",
-    "1.4.0": "ea76ee17",
-    "2.0.0": "38a55dc7",
-}
-"""The commits of releases, oldest first."""
+COMMITS = {"2.0.0": "38a55dc7", "2.1.0": "6bc651bc"}
+"""The commits of the releases that tests run, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
 
 

@@ -15,12 +15,16 @@ from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.database.queries import STEPS
 from tests.support.commands.check import Checker
 from tests.support.etcd.servers import EtcdServer
-from tests.support.history.released import copy_released_history, move_to_postgres, read_tables
+from tests.support.history.released import (
+    LAST_OF_FORMAT_11,
+    copy_released_history,
+    move_to_postgres,
+    read_tables,
+)
 from tests.support.postgres_server import PASSWORD, PostgresServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.etcd]
 
-LAST_OF_FORMAT_11 = "1.4.0"
 TIMEOUT_S = 9
 """Shorter than two of the usual waits for a locked history."""
 

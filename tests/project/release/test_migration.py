@@ -23,15 +23,14 @@ from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import a_clock, a_run, stored
 from tests.support.history.files import somebody_else
 from tests.support.history.released import (
-    FILES,
+    FORMATS,
+    LAST_OF_FORMAT_11,
     copy_released_history,
     move_to_postgres,
     read_tables,
 )
 from tests.support.postgres_server import PASSWORD, PostgresServer
 
-RELEASES = sorted(path.name for path in FILES.iterdir())
-LAST_OF_FORMAT_11 = "1.4.0"
 NOW = a_clock(time.time(), boot_id="later")
 
 DROPPED_TABLES = {"hold_record", "released_hold", "hold_process_id"}
@@ -86,7 +85,7 @@ def count_runs(place: HistoryLocation) -> int:
     return len(read_tables(place)["run"])
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", FORMATS)
 def test_migration_keeps_every_row(released: Released, release: str, tmp_path: Path) -> None:
     place = released(release)
     before = read_tables(place)
@@ -104,7 +103,7 @@ def test_migration_keeps_every_row(released: Released, release: str, tmp_path: P
     assert count_runs(place) == len(before["run"]) + 1
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", FORMATS)
 def test_migrated_file_has_the_schema_of_a_new_one(release: str, tmp_path: Path) -> None:
     def describe(path: Path) -> dict[str, list[object]]:
         open_history(path, NOW).close()

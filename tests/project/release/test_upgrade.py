@@ -13,15 +13,11 @@ from lockdoctor.commands.guard.baseline import parse_baseline
 from lockdoctor.config.file import read_config
 from lockdoctor.remediation.plan.serialization import parse_plan
 from tests.support.factories.history import a_run, stored
+from tests.support.history.released import FILES, FORMATS
 from tests.support.paths import ROOT
 from tests.support.releases import PREVIOUS
 
-FILES = Path(__file__).parent / "files"
-RELEASED = [
-    *re.findall(r"^## (\S+) - \d", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE),
-    *(f"0.{minor}.0" for minor in range(14, 0, -1)),  # these share one section
-]
-WITH_BASELINES = [release for release in RELEASED if release != "0.1.0"]  # no lint or guard yet
+WITH_BASELINES = FORMATS[FORMATS.index("0.2.0") :]  # the first with lint and guard
 
 
 def printed(capsys: pytest.CaptureFixture[str], *args: str) -> str:
@@ -30,18 +26,19 @@ def printed(capsys: pytest.CaptureFixture[str], *args: str) -> str:
     return capsys.readouterr().out
 
 
-def test_every_release_has_fixture_files() -> None:
-    """`release/keep_files.sh` writes them before a release."""
-    assert RELEASED
-    assert sorted(RELEASED) == sorted(path.name for path in FILES.iterdir())
+def test_every_listed_format_has_files_and_no_other() -> None:
+    """`release/keep_files.sh` writes them before a release that changes a format."""
+    assert set(FORMATS) == {path.name for path in FILES.iterdir()}
 
 
 def test_releases_are_compared_with_the_previous_one() -> None:
     """While a release is prepared, the changelog has it, and its commit does not exist yet."""
-    assert PREVIOUS in RELEASED[:2]
+    changelog = (ROOT / "CHANGELOG.md").read_text("utf-8")
+
+    assert PREVIOUS in re.findall(r"^## (\S+) - \d", changelog, re.MULTILINE)[:2]
 
 
-@pytest.mark.parametrize("release", RELEASED)
+@pytest.mark.parametrize("release", FORMATS)
 def test_history_of_each_release_is_read_and_migrated(
     release: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -49,7 +46,7 @@ def test_history_of_each_release_is_read_and_migrated(
     document = json.loads(printed(capsys, "history", "runs", "--history", str(path), "-o", "json"))
     commands = [run["command"] for run in document["runs"]]
 
-    assert commands == ["revoke", "check", "scan"]
+    assert commands == ["revoke", "check", "scan", *(["scan"] if release == "c3bff93" else [])]
     stored(path, a_run())
     document = json.loads(printed(capsys, "history", "runs", "--history", str(path), "-o", "json"))
     assert len(document["runs"]) == len(commands) + 1
@@ -68,7 +65,7 @@ def test_hold_lengths_of_earlier_releases_are_listed_with_an_unknown_ending(
     assert {record["ending"] for record in usual} == {"unknown"}
 
 
-@pytest.mark.parametrize("release", RELEASED)
+@pytest.mark.parametrize("release", FORMATS)
 def test_journal_of_each_release_is_read(release: str, capsys: pytest.CaptureFixture[str]) -> None:
     path = str(FILES / release / "journal.jsonl")
     document = json.loads(printed(capsys, "journal", "list", "--journal", path, "-o", "json"))
@@ -77,7 +74,7 @@ def test_journal_of_each_release_is_read(release: str, capsys: pytest.CaptureFix
     assert {entry["result"] for entry in document["entries"]} == {"done"}
 
 
-@pytest.mark.parametrize("release", RELEASED)
+@pytest.mark.parametrize("release", FORMATS)
 def test_plan_of_each_release_keeps_its_target_and_guards(release: str) -> None:
     text = (FILES / release / "plan.json").read_text("utf-8")
     (saved,) = json.loads(text)["targets"]
@@ -90,7 +87,7 @@ def test_plan_of_each_release_keeps_its_target_and_guards(release: str) -> None:
     assert approved.hold.create_revision == saved["holds"][0]["create_revision"]
 
 
-@pytest.mark.parametrize("release", RELEASED)
+@pytest.mark.parametrize("release", FORMATS)
 def test_example_config_of_each_release_keeps_its_acceptances(release: str, tmp_path: Path) -> None:
     path = tmp_path / "lockdoctor.toml"
     text = (FILES / release / path.name).read_text("utf-8")

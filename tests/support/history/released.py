@@ -17,6 +17,20 @@ from tests.support.postgres_server import PostgresServer
 
 FILES = TESTS / "project" / "release" / "files"
 
+FORMATS = (
+    "c3bff93",
+    *(f"0.{minor}.0" for minor in (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 13)),
+    *("1.0.0", "2.0.0", "2.1.0"),
+)
+"""
+The directories in FILES, oldest first, each named after the first release or commit of its formats.
+
+The files of a release that is not listed have the same tables and fields as those before it.
+"""
+
+LAST_OF_FORMAT_11 = "1.0.0"
+"""The files with the history that all 1.x releases wrote."""
+
 
 def copy_released_history(release: str, directory: Path, script: str = "") -> Path:
     """Return a copy of a release's history, after running the SQL `script` on it."""

@@ -1,4 +1,4 @@
-"""A schema 1 history written by an earlier version. See tests/support/data/history/README.md."""
+"""A schema 1 history written by an earlier version. The README beside it says how."""
 
 import contextlib
 import json
@@ -20,9 +20,9 @@ from lockdoctor.history.database.queries import STEPS, schema_version
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import a_hold_seen, a_revision_time, a_run, query_prior_runs
-from tests.support.paths import DATA
+from tests.support.history.released import FILES
 
-FILE = DATA / "history" / "layout-1.sqlite3"
+FILE = FILES / "c3bff93" / "history.sqlite3"
 BOOT_ID = "4fcbc530-44e1-437d-bef8-56255ae40426"
 BOOTED_AT = 1795972462.0436215
 FIRST_RUN_AT = 1795979730.5952077

@@ -12,9 +12,9 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.journal_codec import encode_journal_line
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.support.factories.reports import an_intent, an_outcome
-from tests.support.paths import DATA
+from tests.support.history.released import FILES
 
-FILE = DATA / "journal" / "journal.jsonl"
+FILE = FILES / "c3bff93" / "journal.jsonl"
 KEY = "/my-lock/orders/6b93a228bbd8b505"
 LEASE, OWN_LEASE = 0x6B93A228BBD8B505, 0x6B93A228BBD8B516
 
