@@ -90,8 +90,8 @@ class TlsSettings(Struct, frozen=True, kw_only=True):
     def create_context(self) -> ssl.SSLContext:
         """Build an `ssl.SSLContext` from these settings. Raises ConfigError for a bad file."""
         context = ssl.create_default_context()
-        # Python 3.13 has stricter checks for certificates than gRPC and Go.
-        context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", 0)
+        # By default, Python has stricter checks for certificates than gRPC and Go.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         roots = self.read_roots()
         if roots is not None:
             self._load_roots(context, roots)

@@ -29,6 +29,5 @@ def test_every_query_has_a_description(file: str) -> None:
 
 
 def test_comments_are_stripped_from_queries() -> None:
-    """Python 3.10's sqlite3 treats a statement that starts with a comment as read-only."""
     assert sql("count_tables") == "SELECT count(*) FROM sqlite_master;"
     assert not any("--" in query for query in load_queries().values())
