@@ -39,8 +39,8 @@ def install_python(source: Path, python: str = sys.executable) -> list[str]:
 
 def install_dependencies() -> Path:
     """Return a virtual environment with lockdoctor's own libraries, for another account to copy."""
-    # Root's Python may be under /root, where no other account can read it.
-    python = "/usr/bin/python3" if os.geteuid() == 0 else sys.executable
+    # The real file, because a link may lead through /root, which no other account can enter.
+    python = os.path.realpath(sys.executable)
     pip = ["bin/pip", "install", "--quiet", "--disable-pip-version-check", "--require-hashes"]
     files = [ROOT / "requirements" / "base.txt"]
     return _install("lockdoctor", files, [python, "-m", "venv", "."], [*pip, "-r", "base.txt"])
