@@ -4,6 +4,7 @@
   description: Find the code that leaks sessions and locks of etcd.
   entry: lockdoctor lint
   language: python
+  language_version: python3.15 # not the Python that runs pre-commit, which may be older
   additional_dependencies: [".[lint]"]
   types_or: [go, python]
   exclude: (_test\.go|(^|/)test_[^/]*\.py)$

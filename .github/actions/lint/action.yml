@@ -10,10 +10,17 @@ inputs:
 runs:
   using: composite
   steps:
+    - id: python
+      uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
+        update-environment: false # the job's later steps keep their own Python
     - name: Install lockdoctor
       shell: bash
+      env:
+        PYTHON: ${{ steps.python.outputs.python-path }}
       run: |
-        python3 -m venv "$RUNNER_TEMP/lockdoctor"
+        "$PYTHON" -m venv "$RUNNER_TEMP/lockdoctor"
         "$RUNNER_TEMP/lockdoctor/bin/pip" install --quiet "$GITHUB_ACTION_PATH/../../..[lint]"
     - name: Lint
       shell: bash

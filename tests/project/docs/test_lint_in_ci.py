@@ -29,7 +29,7 @@ def test_action_annotates_a_leak(tmp_path: Path) -> None:
     program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m lockdoctor "$@"\n')
     program.chmod(0o755)
     action = yaml.safe_load((ROOT / ".github/actions/lint/action.yml").read_text())
-    _, step = action["runs"]["steps"]
+    *_, step = action["runs"]["steps"]
     variables = {
         "RUNNER_TEMP": str(tmp_path),
         "OPTIONS": "--notes",
