@@ -1,13 +1,12 @@
 """
-Builds the single file: lockdoctor and its libraries, for several Pythons and machines.
+Builds the single file: lockdoctor and its libraries, for several machines.
 
-The name of a compiled library has its Python and its machine, so all of them fit into one folder.
-uv installs for a Python and a machine that are not here.
+The name of a compiled library has its machine, so all of them fit into one folder.
+uv installs for a machine that is not this one.
 """
 
 import hashlib
 import io
-import itertools
 import shutil
 import subprocess
 import sys
@@ -19,9 +18,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
 START = Path(__file__).parent / "single_file"
-PYTHONS = ("3.10", "3.11", "3.12", "3.13", "3.14", "3.15")
+PYTHON = "3.15"
 MACHINES = ("x86_64", "aarch64")
-SERVES = f"Linux with glibc, on {' or '.join(MACHINES)}, with Python {PYTHONS[0]} to {PYTHONS[-1]}"
+SERVES = f"Linux with glibc, on {' or '.join(MACHINES)}, with Python {PYTHON}"
 
 EXTRAS = "srv"
 """What is small and not compiled."""
@@ -36,7 +35,7 @@ OF_THIS_MACHINE = {"direct_url.json", "uv_cache.json", "INSTALLER", "RECORD", "R
 def main(wheel: str, folder: Path, target: Path) -> None:
     """Install the wheel with its libraries into a new directory, and pack that into the target."""
     shutil.rmtree(folder, ignore_errors=True)
-    _install(folder, PYTHONS[0], MACHINES[0], f"{wheel}[{EXTRAS}]")
+    _install(folder, MACHINES[0], f"{wheel}[{EXTRAS}]")
     shutil.rmtree(folder / "bin")
     for path in folder.rglob("*"):
         if path.name in OF_THIS_MACHINE or path.suffix == ".so":
@@ -46,25 +45,25 @@ def main(wheel: str, folder: Path, target: Path) -> None:
         for package in distributions(path=[str(folder)])
         if "Root-Is-Purelib: false" in (package.read_text("WHEEL") or "")
     ]
-    for python, machine in itertools.product(PYTHONS, MACHINES):
+    for machine in MACHINES:
         with tempfile.TemporaryDirectory() as place:
-            _install(Path(place), python, machine, "--no-deps", *compiled)
+            _install(Path(place), machine, "--no-deps", *compiled)
             for library in Path(place).rglob("*.so"):
-                name = f"{library.name.split('.')[0]}.{_tag(python, machine)}.so"
+                name = f"{library.name.split('.')[0]}.{_tag(machine)}.so"
                 shutil.copy(library, folder / library.relative_to(place).with_name(name))
     _pack(folder, target)
 
 
-def _install(folder: Path, python: str, machine: str, *what: str) -> None:
+def _install(folder: Path, machine: str, *what: str) -> None:
     uv = Path(sys.executable).with_name("uv")
-    place = ("--python", sys.executable, "--target", folder, "--python-version", python)
+    place = ("--python", sys.executable, "--target", folder, "--python-version", PYTHON)
     platform = ("--python-platform", f"{machine}-manylinux2014")
     pins = ("--constraints", ROOT / "requirements" / "constraints.txt")
     subprocess.run([uv, "pip", "install", "--quiet", *place, *platform, *pins, *what], check=True)
 
 
-def _tag(python: str, machine: str) -> str:
-    return f"cpython-{python.replace('.', '')}-{machine}-linux-gnu"
+def _tag(machine: str) -> str:
+    return f"cpython-{PYTHON.replace('.', '')}-{machine}-linux-gnu"
 
 
 def _pack(folder: Path, target: Path) -> None:

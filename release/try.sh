@@ -34,8 +34,5 @@ demo source "$place/source/bin/lockdoctor" & source=$!
 demo "single file" "${single[@]}"
 wait "$wheel"
 wait "$source"
-for other in /usr/bin/python3.1[0-5] ~/.pyenv/versions/3.1[0-5].{[0-9],[0-9][0-9]}/bin/python3; do
-  [ ! -x "$other" ] || run "$other" "$root/dist/lockdoctor.pyz" version | sed -n 's/^Python/single file: runs on &/p'
-done
 run "${single[@]}" man scan | grep -q '^\.TH '
 run _LOCKDOCTOR_COMPLETE=source_bash "${single[@]}" | grep -q '^complete '

@@ -10,7 +10,7 @@ fail() {
   exit 1
 }
 
-is_new_enough() { "$@" -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; }
+is_new_enough() { "$@" -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; }
 
 # A usable environment keeps its Python, so PYTHON=... is needed only once.
 if is_new_enough "$venv/bin/python"; then
@@ -18,10 +18,10 @@ if is_new_enough "$venv/bin/python"; then
   "$venv/bin/python" -m ensurepip --default-pip >/dev/null 2>&1 && exit
 fi
 
-remedy="install one, and name it as in \`make demo PYTHON=python3.13\`"
+remedy="install one, and name it as in \`make demo PYTHON=/path/to/python3.15\`"
 version=$("$@" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null) ||
-  fail "lockdoctor needs Python 3.10 or newer, but $* does not run: $remedy."
-is_new_enough "$@" || fail "lockdoctor needs Python 3.10 or newer, but $* is $version: $remedy."
+  fail "lockdoctor needs Python 3.15 or newer, but $* does not run: $remedy."
+is_new_enough "$@" || fail "lockdoctor needs Python 3.15 or newer, but $* is $version: $remedy."
 "$@" -c 'import ensurepip, venv' 2>/dev/null ||
   fail "$* lacks the venv module: install it (on Debian and Ubuntu, \`sudo apt install python$version-venv\`), and run make again."
 

@@ -2,9 +2,9 @@
 
 import sys
 
-if sys.version_info < (3, 10):
+if sys.version_info < (3, 15):
     sys.exit(
-        "lockdoctor needs Python 3.10 or newer; this is %s. Name a newer one: python3.11 %s"
+        "lockdoctor needs Python 3.15 or newer; this is %s. Name a newer one: python3.15 %s"
         % (sys.version.split()[0], sys.argv[0])
     )
 

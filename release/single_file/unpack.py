@@ -8,6 +8,10 @@ import os
 import sys
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
+lazy import atexit  # only the first start needs these
+lazy import shutil
+lazy import tempfile
+lazy from zipfile import ZipFile
 
 from contents import DIGEST, SERVES  # release/build_single_file.py writes this module
 
@@ -28,11 +32,6 @@ def unpacked(archive: str) -> str:
 
 def _unpack(archive: Path, folder: Path) -> Path:
     """Unpack beside the folder, then rename: a start at the same time finds all of it or none."""
-    import atexit  # only the first start needs these
-    import shutil
-    import tempfile
-    from zipfile import ZipFile
-
     with ZipFile(archive) as outer, outer.open("libraries.zip") as inner, ZipFile(inner) as parts:
         names = [n for n in parts.namelist() if ".cpython-" not in n or n.endswith(SUFFIX)]
         if not any(name.endswith(SUFFIX) for name in names):

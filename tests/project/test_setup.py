@@ -11,7 +11,7 @@ import pytest
 from tests.support.paths import ROOT
 
 TOOLS = ("sh", "make", "cp", "dirname", "env", "grep", "head", "ln", "mkdir", "rm", "tee", "touch")
-OLD, WITHOUT_VENV = "sys.version_info = (3, 9, 18)", "sys.modules['ensurepip'] = None"
+OLD, WITHOUT_VENV = "sys.version_info = (3, 14, 8)", "sys.modules['ensurepip'] = None"
 
 
 class Checkout:
@@ -67,7 +67,7 @@ def checkout(tmp_path):
 
 @pytest.mark.parametrize(
     ("flaw", "remedy"),
-    [(OLD, "is 3.9: install one"), (WITHOUT_VENV, "apt install python3."), (None, "PYTHON=")],
+    [(OLD, "is 3.14: install one"), (WITHOUT_VENV, "apt install python3."), (None, "PYTHON=")],
 )
 def test_unsuitable_python_gets_a_remedy_and_leaves_nothing(checkout, flaw, remedy):
     if flaw:
@@ -79,6 +79,14 @@ def test_unsuitable_python_gets_a_remedy_and_leaves_nothing(checkout, flaw, reme
     assert remedy in sentence
     assert done.returncode != 0
     assert not (checkout.root / ".venv").exists()
+
+
+def test_python3_15_is_used_beside_an_older_python3(checkout):
+    checkout.add_python("bin/python3", OLD)
+    checkout.add_python("bin/python3.15")
+
+    assert checkout.run("make", ".venv/.base", PYTHON="python3").returncode != 0
+    assert checkout.run("make", ".venv/.base").returncode == 0
 
 
 @pytest.mark.parametrize(
