@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.processes.local.go_layouts import find_map_value_offset
 from lockdoctor.processes.local.go_memory import find_kept_alive
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.procfs import read_go_functions
@@ -211,8 +212,12 @@ def test_memory_shows_the_keepalives_that_a_dump_hides(server, start):
 def test_process_that_exits_during_a_memory_read_raises(server, start):
     holder = start(server.endpoint, "leak")
     lease = LeaseId(int(holder.lease, 16))
+    with programs.current().open("rb") as binary:
+        value_offset = find_map_value_offset(binary)
     with contextlib.closing(ProcessMemory(Path(f"/proc/{holder.pid}"))) as memory:
-        assert find_kept_alive(memory, {lease}, time.monotonic() + 60).leases == {lease}
+        assert find_kept_alive(memory, {lease}, value_offset, time.monotonic() + 60).leases == {
+            lease
+        }
         chunks = memory.chunks()
         next(chunks)
         holder.process.kill()

@@ -3,20 +3,18 @@ Finds the leases that a Go etcd client keeps alive, in the memory of a running p
 
 clientv3's lessor has `keepAlives map[LeaseID]*keepAlive`. The search looks for a lease ID whose
 map value points to a live keepAlive. It needs no symbols and nothing of Go's heap layout. The
-client walks the map twice a second, so it is always in RAM. Only lease IDs leave this module.
+client walks the map twice a second, so it is always in RAM. Only lease IDs and addresses leave
+this module.
 """
 
 import struct
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
-
-VALUE_OFFSETS = (8, 64)
-"""From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
 
 _YEAR_1885 = -2_682_288_000
 """The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
@@ -24,17 +22,31 @@ _YEAR_1885 = -2_682_288_000
 _KEEP_ALIVE = struct.Struct("<13Q")
 
 
+class MapEntry(NamedTuple):
+    """An entry of lessor.keepAlives, or a stale copy of one."""
+
+    key_address: int
+    value_address: int
+    keep_alive: int
+    """The value: the address of a keepAlive."""
+
+
 class SearchResult(NamedTuple):
     """The leases found, and whether all of the heap was searched."""
 
-    leases: frozenset[LeaseId]
+    entries: Mapping[LeaseId, Collection[MapEntry]]
     is_complete: bool
     abandoned: frozenset[LeaseId] = frozenset()
     """Those of the leases that the client renews although it has closed all their channels."""
 
+    @property
+    def leases(self) -> frozenset[LeaseId]:
+        """The leases that the client keeps alive."""
+        return frozenset(self.entries)
+
 
 def find_kept_alive(
-    memory: ProcessMemory, leases: Collection[LeaseId], until: float
+    memory: ProcessMemory, leases: Collection[LeaseId], value_offset: int, until: float
 ) -> SearchResult:
     """
     Return which of the leases a Go client in this memory keeps alive.
@@ -43,6 +55,7 @@ def find_kept_alive(
     included until etcd expires it. Pass only leases that etcd still has.
 
     Args:
+        value_offset: The distance from a map's key to its value in this program.
         until: The deadline, as a time.monotonic() value. At the deadline, the leases found so far
             are returned.
 
@@ -50,23 +63,27 @@ def find_kept_alive(
         OSError: The process has exited.
     """
     finder = WordFinder(leases)
-    readers: dict[LeaseId, int] = {}
+    entries: dict[LeaseId, list[MapEntry]] = {}
+    with_readers: set[LeaseId] = set()
     is_complete = True
     for address, chunk in memory.chunks():
         for offset, word in finder.find(chunk):
-            if not readers.get(lease := LeaseId(word)):
-                counts = (_count_readers(memory, address + offset + gap) for gap in VALUE_OFFSETS)
-                readers.update((lease, count) for count in counts if count is not None)
+            lease, key_address = LeaseId(word), address + offset
+            value_address = key_address + value_offset
+            entry = MapEntry(key_address, value_address, memory.read_word(value_address))
+            if (readers := count_readers(memory, entry.keep_alive)) is not None:
+                entries.setdefault(lease, []).append(entry)
+                if readers:
+                    with_readers.add(lease)
         if time.monotonic() > until:
             is_complete = False
             break
-    abandoned = frozenset(lease for lease, count in readers.items() if not count)
-    return SearchResult(frozenset(readers), is_complete, abandoned)
+    return SearchResult(entries, is_complete, frozenset(entries.keys() - with_readers))
 
 
-def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
+def count_readers(memory: ProcessMemory, address: int) -> int | None:
     """
-    Count the channels of the clientv3.keepAlive that a map value points to; None unless it is live.
+    Count the channels of the clientv3.keepAlive at an address; None unless it is live.
 
     The struct is the same in clients 3.3 to 3.7 (client/v3/lease.go):
 
@@ -75,7 +92,6 @@ def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
         deadline, nextKeepAlive time.Time
         donec chan struct{}
     """
-    address = _read_word(memory, value_address)
     if not address or address % WORD_BYTES:
         return None
     words = _KEEP_ALIVE.unpack(memory.read(address, _KEEP_ALIVE.size))
@@ -91,7 +107,7 @@ def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
     ):
         return None
     if length:
-        is_live = _is_open_channel(memory, _read_word(memory, channels), WORD_BYTES)
+        is_live = _is_open_channel(memory, memory.read_word(channels), WORD_BYTES)
     else:
         # closeRequireLeader makes new, empty slices and leaves the entry in the map (etcd issue
         # 22094). A canceled context instead shortens them, which keeps their capacity.
@@ -103,7 +119,3 @@ def _is_open_channel(memory: ProcessMemory, address: int, element_bytes: int) ->
     """Return whether the runtime.hchan at this address is open and has elements of this size."""
     size, closed = struct.unpack("<H2xI", memory.read(address + 3 * WORD_BYTES, WORD_BYTES))
     return bool(size == element_bytes and not closed)
-
-
-def _read_word(memory: ProcessMemory, address: int) -> int:
-    return int.from_bytes(memory.read(address, WORD_BYTES), "little")

@@ -7,7 +7,7 @@ import os
 import socket
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
 from itertools import filterfalse
@@ -15,17 +15,20 @@ from itertools import filterfalse
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, Privilege, ProcessPart, SourcePart
-from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies, SessionState
 from lockdoctor.core.formatting import count, duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.processes.local import go_binary, procfs
 from lockdoctor.processes.local.connections import Socket, find_clients
-from lockdoctor.processes.local.go_memory import find_kept_alive
+from lockdoctor.processes.local.go_layouts import find_map_value_offset
+from lockdoctor.processes.local.go_memory import MapEntry, find_kept_alive
+from lockdoctor.processes.local.go_sessions import find_session_layout, read_session_states
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.python_memory import find_live_ints
 from lockdoctor.processes.local.reply_watch import ReplyWatch
+from lockdoctor.processes.local.words import WORD_BYTES
 from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
 from lockdoctor.runtime.system import PROC
 from lockdoctor.runtime.thread import run_in_thread
@@ -35,6 +38,9 @@ PROCESS_TIMEOUT_S = 20.0
 
 TOTAL_TIMEOUT_S = 60.0
 """The time limit for searching all processes."""
+
+SESSIONS_TIMEOUT_S = 20.0
+"""The part of the total that may go to the states of sessions, once all holders are known."""
 
 RESOLVE_TIMEOUT_S = 3.0
 """The time limit for DNS. Members often advertise names that only their peers can resolve."""
@@ -92,14 +98,18 @@ class _HostSearch:
         self._until = time.monotonic() + TOTAL_TIMEOUT_S
         self._spent_s: dict[int, float] = {}
         """How long each process has been searched."""
+        self._map_entries: dict[int, Mapping[LeaseId, Collection[MapEntry]]] = {}
+        """Where the keepalive map of each Go process has each lease."""
         self._clients = find_clients((), (), ())
         self._hidden_count = 0
 
     async def find_go_clients(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
     ) -> ProcessData:
-        """Return the processes, with the leases in their keepalive maps."""
-        return await self._run(partial(self._search, leases, endpoints, ports), ProcessData())
+        """Return the processes, with the leases in their keepalive maps and their sessions."""
+        return await self._run(
+            lambda: self._add_sessions(self._search(leases, endpoints, ports)), ProcessData()
+        )
 
     async def find_candidates(self, found: ProcessData, leases: Sequence[LeaseId]) -> ProcessData:
         """Add to each Python process which of the leases' IDs it has."""
@@ -131,13 +141,85 @@ class _HostSearch:
     def _inspect(self, pid: int, leases: Collection[LeaseId]) -> list[_Result]:
         started_at = time.monotonic()
         is_connected = pid in self._clients.direct or pid not in self._pids
-        results = list(_inspect_process(pid, leases, self._until, is_connected=is_connected))
+        results = list(self._inspect_process(pid, leases, is_connected=is_connected))
         self._spent_s[pid] = time.monotonic() - started_at
         is_server = self._is_server(pid)
         return [
             replace(result, is_server=is_server) if isinstance(result, LocalProcess) else result
             for result in results
         ]
+
+    def _inspect_process(
+        self, pid: int, leases: Collection[LeaseId], *, is_connected: bool
+    ) -> Iterator[_Result]:
+        """Yield the leases that one process keeps alive, why it could not be searched, or both."""
+        part = ProcessPart(f"pid {pid}")
+        is_identified = False
+        try:
+            process = procfs.identify(pid)
+            part, is_identified = ProcessPart(process.name), True
+            with procfs.open_go_binary(pid) as binary:
+                if binary is None:
+                    # It has no keepalive map, so only the further searches can show its leases.
+                    yield replace(process, is_candidate=is_connected)
+                elif go_binary.read_word_size(binary) != WORD_BYTES:
+                    yield _coverage_gap(part, "32-bit programs cannot be searched. Use --pprof")
+                else:
+                    yield from self._search_memory(process, leases, find_map_value_offset(binary))
+        except OSError as error:
+            if not is_identified and isinstance(error, FileNotFoundError | ProcessLookupError):
+                why = (
+                    "no such process. Use the PID that `ps` shows where lockdoctor runs, or --local"
+                )
+                yield _coverage_gap(part, why)
+            else:
+                yield _explain_error(part, error)
+
+    def _search_memory(
+        self, process: LocalProcess, leases: Collection[LeaseId], value_offset: int
+    ) -> Iterator[_Result]:
+        """Yield the process with the leases in its memory, and a coverage gap if time ran out."""
+        started_at = time.monotonic()
+        until = min(self._until, started_at + PROCESS_TIMEOUT_S)
+        with contextlib.closing(ProcessMemory(PROC / str(process.pid))) as memory:
+            result = find_kept_alive(memory, leases, value_offset, until)
+        self._map_entries[process.pid] = result.entries
+        if result.leases or result.is_complete:
+            # An etcd member has the same executable as the proxy, but keeps no lease alive.
+            is_proxy = bool(result.leases) and _has_function(process.pid, go_binary.GRPC_PROXY)
+            has_pprof = bool(result.leases) and _has_function(process.pid, go_binary.PPROF_HANDLER)
+            yield replace(
+                process,
+                is_go=True,
+                leases=result.leases,
+                pprof_listeners=procfs.list_listeners(process.pid) if has_pprof else (),
+                abandoned_leases=result.abandoned,
+                is_proxy=is_proxy,
+            )
+        if not result.is_complete:
+            why = (
+                f"the search stopped after {duration(time.monotonic() - started_at)}, so leases"
+                " may be missing. Use --pprof, or --pid with this process alone"
+            )
+            yield _coverage_gap(ProcessPart(process.name), why)
+
+    def _add_sessions(self, results: Iterable[_Result]) -> list[_Result]:
+        """Add the states of sessions. This comes last, so that it takes no time from holders."""
+        until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
+        return [
+            replace(result, sessions=self._read_sessions(result.pid, until))
+            if isinstance(result, LocalProcess) and result.leases
+            else result
+            for result in results
+        ]
+
+    def _read_sessions(self, pid: int, until: float) -> dict[LeaseId, SessionState]:
+        """Return the known states of a process's sessions; nothing if it has exited."""
+        with contextlib.suppress(OSError), procfs.open_go_binary(pid) as binary:
+            if binary and time.monotonic() < until and (layout := find_session_layout(binary)):
+                with contextlib.closing(ProcessMemory(PROC / str(pid))) as memory:
+                    return read_session_states(memory, layout, self._map_entries[pid], until)
+        return {}
 
     def _search(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
@@ -307,32 +389,6 @@ def cluster_addresses(own: AbstractSet[Socket], advertised: AbstractSet[Socket])
     return {*own, *(address for address in advertised if is_local or not address.ip.is_loopback)}
 
 
-def _inspect_process(
-    pid: int, leases: Collection[LeaseId], until: float, *, is_connected: bool
-) -> Iterator[_Result]:
-    """Yield the leases that one process keeps alive, why it could not be searched, or both."""
-    part = ProcessPart(f"pid {pid}")
-    is_identified = False
-    try:
-        process = procfs.identify(pid)
-        part, is_identified = ProcessPart(process.name), True
-        with procfs.open_go_binary(pid) as binary:
-            word_size = go_binary.read_word_size(binary) if binary else None
-        if word_size is None:
-            # It has no keepalive map, so only the further searches can show its leases.
-            yield replace(process, is_candidate=is_connected)
-        elif word_size != 8:  # noqa: PLR2004 - 64 bits
-            yield _coverage_gap(part, "32-bit programs cannot be searched. Use --pprof")
-        else:
-            yield from _search_memory(process, leases, until)
-    except OSError as error:
-        if not is_identified and isinstance(error, FileNotFoundError | ProcessLookupError):
-            why = "no such process. Use the PID that `ps` shows where lockdoctor runs, or --local"
-            yield _coverage_gap(part, why)
-        else:
-            yield _explain_error(part, error)
-
-
 def _explain_error(part: ProcessPart, error: OSError) -> CoverageGap:
     """Say why a process could not be read, and what to do."""
     match error:
@@ -345,33 +401,6 @@ def _explain_error(part: ProcessPart, error: OSError) -> CoverageGap:
         case _:
             why = f"{error.strerror}. Use --pprof instead"
     return _coverage_gap(part, why)
-
-
-def _search_memory(
-    process: LocalProcess, leases: Collection[LeaseId], until: float
-) -> Iterator[_Result]:
-    """Yield the process with the leases in its memory, and a coverage gap if time ran out."""
-    started_at = time.monotonic()
-    with contextlib.closing(ProcessMemory(PROC / str(process.pid))) as memory:
-        result = find_kept_alive(memory, leases, min(until, started_at + PROCESS_TIMEOUT_S))
-    if result.leases or result.is_complete:
-        # An etcd member has the same executable as the proxy, but keeps no lease alive.
-        is_proxy = bool(result.leases) and _has_function(process.pid, go_binary.GRPC_PROXY)
-        has_pprof = bool(result.leases) and _has_function(process.pid, go_binary.PPROF_HANDLER)
-        yield replace(
-            process,
-            is_go=True,
-            leases=result.leases,
-            pprof_listeners=procfs.list_listeners(process.pid) if has_pprof else (),
-            abandoned_leases=result.abandoned,
-            is_proxy=is_proxy,
-        )
-    if not result.is_complete:
-        why = (
-            f"the search stopped after {duration(time.monotonic() - started_at)}, so leases may be"
-            " missing. Use --pprof, or --pid with this process alone"
-        )
-        yield _coverage_gap(ProcessPart(process.name), why)
 
 
 def _parse_hosts(urls: Iterable[str]) -> set[tuple[str, int]]:

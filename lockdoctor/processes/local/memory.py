@@ -2,8 +2,10 @@
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
+
+from lockdoctor.processes.local.words import WORD_BYTES
 
 CHUNK_BYTES = 1 << 18
 """Bytes searched at a time; small enough to stay in the CPU's cache."""
@@ -13,6 +15,9 @@ PAGEMAP_BYTES = 1 << 28
 
 _HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[(?:heap|anon:)[^\n]*)?$")
 """A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
+
+_WRITABLE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p ")
+"""Any private writable mapping, including the global variables of the executable."""
 
 # The last byte of an entry in /proc/PID/pagemap has bit 63, "present in RAM", and bit 62,
 # "swapped". The kernel also sets the latter while it moves a page.
@@ -50,6 +55,10 @@ class ProcessMemory:
         """
         return self._read_mapped(address, size).ljust(size, b"\0")
 
+    def read_word(self, address: int) -> int:
+        """Return the unsigned 64-bit word at an address, or 0 if it is not mapped."""
+        return int.from_bytes(self.read(address, WORD_BYTES), "little")
+
     def _read_mapped(self, address: int, size: int) -> bytes:
         """Return up to `size` bytes, ending before the first that is not mapped."""
         try:
@@ -60,12 +69,20 @@ class ProcessMemory:
             raise ProcessLookupError
         return data
 
-    def chunks(self) -> Iterator[tuple[int, bytes]]:
-        """Yield word-aligned pieces of the resident heap. Reading another page faults it in."""
+    def list_regions(self, *, with_files: bool = False) -> list[range]:
+        """Return the addresses of the private writable mappings, by default the anonymous ones."""
+        pattern = _WRITABLE if with_files else _HEAP
         with (self._directory / "maps").open("rb") as maps:
-            regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
-        for start, end in regions:
-            for first, last in self._resident_ranges(start, end):
+            return [range(int(m[1], 16), int(m[2], 16)) for m in map(pattern.match, maps) if m]
+
+    def chunks(self, regions: Iterable[range] | None = None) -> Iterator[tuple[int, bytes]]:
+        """
+        Yield page-aligned pieces of the regions, by default of the heap.
+
+        Only resident pages are read, since reading another page faults it in.
+        """
+        for region in self.list_regions() if regions is None else regions:
+            for first, last in self._resident_ranges(region.start, region.stop):
                 for address in range(first, last, CHUNK_BYTES):
                     size = min(CHUNK_BYTES, last - address)
                     chunk = self._read_mapped(address, size)

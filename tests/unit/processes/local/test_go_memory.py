@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.processes.local.go_memory import find_kept_alive
+from lockdoctor.processes.local.go_memory import MapEntry, find_kept_alive
 from lockdoctor.processes.local.memory import ProcessMemory
 
 BASE = 0xC000000000
@@ -18,7 +18,7 @@ LEASE = 0x694D_A2AF_2190_1807
 KEY, KEEP_ALIVE, CHANNELS, CHANNEL = 0x100, 0x400, 0x600, 0x700
 
 
-class _FakeMemory:
+class _FakeMemory(ProcessMemory):
     """A heap with one entry of lessor.keepAlives."""
 
     def __init__(self, gap=8, deadline_in_s=60, channels=1, contexts=1, closed=0, pointer=None):
@@ -46,8 +46,17 @@ class _FakeMemory:
 
 @pytest.mark.parametrize("gap", [8, 64], ids=["swiss map", "bucket map"])
 def test_finds_a_live_entry_of_the_given_leases_only(gap):
-    assert find_kept_alive(_FakeMemory(gap), {LEASE, LEASE + 1}, math.inf) == ({LEASE}, True, set())
-    assert find_kept_alive(_FakeMemory(gap), {LEASE + 1}, math.inf) == (set(), True, set())
+    entry = MapEntry(BASE + KEY, BASE + KEY + gap, BASE + KEEP_ALIVE)
+
+    found = find_kept_alive(_FakeMemory(gap), {LEASE, LEASE + 1}, gap, math.inf)
+
+    assert found == ({LEASE: [entry]}, True, set())
+    assert find_kept_alive(_FakeMemory(gap), {LEASE + 1}, gap, math.inf) == ({}, True, set())
+
+
+@pytest.mark.parametrize(("gap", "own_gap"), [(8, 64), (64, 8)])
+def test_a_neighbors_value_at_the_offset_of_another_go_is_not_found(gap, own_gap):
+    assert find_kept_alive(_FakeMemory(gap), {LEASE}, own_gap, math.inf).leases == set()
 
 
 @pytest.mark.parametrize(
@@ -65,7 +74,7 @@ def test_finds_a_live_entry_of_the_given_leases_only(gap):
     ids=str,
 )
 def test_a_mere_copy_of_the_id_or_a_stopped_keepalive_is_not_found(change):
-    assert find_kept_alive(_FakeMemory(**change), {LEASE}, math.inf).leases == set()
+    assert find_kept_alive(_FakeMemory(**change), {LEASE}, 8, math.inf).leases == set()
 
 
 @pytest.mark.parametrize(
@@ -80,13 +89,15 @@ def test_entry_without_channels_is_found_only_as_a_lost_leader_leaves_it(
     memory.put(KEEP_ALIVE + 96, BASE + CHANNEL)
     memory.put(CHANNEL + 24, closed << 32)
 
-    result = find_kept_alive(memory, {LEASE}, math.inf)
+    result = find_kept_alive(memory, {LEASE}, 8, math.inf)
 
     assert result.leases == result.abandoned == ({LEASE} if is_found else set())
 
 
 def test_search_past_deadline_is_marked_incomplete():
-    assert find_kept_alive(_FakeMemory(), {LEASE}, until=0) == ({LEASE}, False, set())
+    found = find_kept_alive(_FakeMemory(), {LEASE}, 8, until=0)
+
+    assert (found.leases, found.is_complete) == ({LEASE}, False)
 
 
 @pytest.mark.skipif(not Path("/proc/self/pagemap").exists(), reason="needs Linux")

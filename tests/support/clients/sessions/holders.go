@@ -1,0 +1,236 @@
+package main
+
+import (
+	"context"
+	"math/rand"
+	"runtime"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+type job struct {
+	attempts int
+	session  concurrency.Session
+}
+
+var (
+	never = make(chan struct{})
+	pool  sync.Pool
+
+	globalPointer *concurrency.Session
+	// A variable with an initial value is in the executable's data segment, not in anonymous memory.
+	initializedJob = job{attempts: 1}
+	zeroJob        job
+)
+
+// work stands for a job that takes longer than any test.
+func work(ready func()) {
+	ready()
+	<-never
+}
+
+// moveStack makes Go move the goroutine's stack all the time: it grows here, and collections shrink it.
+func moveStack(ready func()) {
+	ready()
+	for {
+		recurse(100)
+		select {
+		case <-never:
+			return
+		case <-time.After(40 * time.Millisecond):
+		}
+	}
+}
+
+//go:noinline
+func recurse(depth int) int {
+	var frame [64]int
+	frame[depth%64] = depth
+	if depth == 0 {
+		return 0
+	}
+	return recurse(depth-1) + frame[depth/2%64]
+}
+
+func runShortJobs(l label) {
+	for {
+		session := l.open()
+		l.lock(session)
+		time.Sleep(time.Duration(rand.Intn(500)) * time.Millisecond)
+		session.Close()
+	}
+}
+
+// Each holder calls ready once it has, or has dropped, its session.
+var holders = map[label]func(l label, ready func()){
+	{"deferred-close", pointer}: func(l label, ready func()) {
+		session := l.open()
+		defer session.Close()
+		l.lock(session)
+		work(ready)
+	},
+	{"deferred-unlock", pointer}: func(l label, ready func()) {
+		defer l.lock(l.open()).Unlock(ctx)
+		work(ready)
+	},
+	{"moving-stack", pointer}: func(l label, ready func()) {
+		defer l.open().Close()
+		moveStack(ready)
+	},
+	{"global", pointer}: func(l label, ready func()) {
+		globalPointer = l.open()
+		work(ready)
+		globalPointer.Close()
+	},
+	{"mutex-in-map", pointer}: func(l label, ready func()) {
+		retain(map[string]*concurrency.Mutex{l.name: l.lock(l.open())})
+		ready()
+	},
+	{"pool-in-channel", pointer}: func(l label, ready func()) {
+		sessions := make(chan *concurrency.Session, 1000)
+		for i := 0; i < 4; i++ {
+			sessions <- l.open()
+		}
+		retain(sessions)
+		ready()
+	},
+	{"timer", pointer}: func(l label, ready func()) {
+		session := l.open()
+		time.AfterFunc(24*time.Hour, func() { session.Close() })
+		ready()
+	},
+	{"method-value", pointer}: func(l label, ready func()) {
+		retain(l.open().Close)
+		ready()
+	},
+	{"locker", pointer}: func(l label, ready func()) {
+		locker := concurrency.NewLocker(l.open(), "/sessions/"+l.name)
+		locker.Lock()
+		retain(locker)
+		ready()
+	},
+	{"election", pointer}: func(l label, ready func()) {
+		election := concurrency.NewElection(l.open(), "/sessions/"+l.name)
+		must(0, election.Campaign(ctx, "me"))
+		retain(election)
+		ready()
+	},
+	{"waiter", pointer}: func(l label, ready func()) {
+		retain(l.lock(l.open()))
+		session := l.open()
+		ready()
+		l.lock(session).Unlock(ctx)
+	},
+	{"context-value", pointer}: func(l label, ready func()) {
+		retain(context.WithValue(ctx, l, l.open()))
+		ready()
+	},
+	{"own-lease", pointer}: func(l label, ready func()) {
+		retain(l.open(concurrency.WithLease(must(client.Grant(ctx, 60)).ID)))
+		ready()
+	},
+	{"frequent-keepalives", pointer}: func(l label, ready func()) {
+		retain(l.open(concurrency.WithTTL(10)))
+		ready()
+	},
+	{"second-session-of-a-lease", pointer}: func(l label, ready func()) {
+		retain(l.open(concurrency.WithLease(l.open().Lease())))
+		ready()
+	},
+	{"second-client-of-a-lease", pointer}: func(l label, ready func()) {
+		other := must(clientv3.New(clientv3.Config{Endpoints: client.Endpoints()}))
+		retain(must(concurrency.NewSession(other, concurrency.WithLease(l.open().Lease()))))
+		ready()
+	},
+
+	{"copy-in-struct", copied}: func(l label, ready func()) {
+		retain(&job{session: *l.open()})
+		ready()
+	},
+	{"copy-in-large-slice", copied}: func(l label, ready func()) {
+		jobs := make([]job, 5000)
+		jobs[3000].session = *l.open()
+		retain(jobs)
+		ready()
+	},
+	{"copy-in-moving-slice", copied}: func(l label, ready func()) {
+		jobs := []job{{session: *l.open()}}
+		ready()
+		for {
+			jobs = append(jobs[:1:1], make([]job, 20)...)
+			time.Sleep(40 * time.Millisecond)
+			runtime.KeepAlive(&jobs[0])
+		}
+	},
+	{"copy-on-stack", copied}: func(l label, ready func()) {
+		session := *l.open()
+		work(ready)
+		session.Close()
+	},
+	{"copy-on-moving-stack", copied}: func(l label, ready func()) {
+		session := *l.open()
+		moveStack(ready)
+		session.Close()
+	},
+	{"copy-in-initialized-global", copied}: func(l label, ready func()) {
+		initializedJob.session = *l.open()
+		work(ready)
+		initializedJob.session.Close()
+	},
+	{"copy-in-zero-global", copied}: func(l label, ready func()) {
+		zeroJob.session = *l.open()
+		work(ready)
+		zeroJob.session.Close()
+	},
+
+	// Its goroutine does just what NewSession's does.
+	{"drained-keepalive", noSession}: func(l label, ready func()) {
+		lease := must(client.Grant(ctx, 60)).ID
+		replies := must(client.KeepAlive(ctx, lease))
+		l.announce(lease)
+		ready()
+		for range replies {
+		}
+	},
+	{"undrained-keepalive", noSession}: func(l label, ready func()) {
+		lease := must(client.Grant(ctx, 60)).ID
+		must(client.KeepAlive(ctx, lease))
+		l.announce(lease)
+		ready()
+	},
+
+	{"leaked-lock", dropped}: func(l label, ready func()) {
+		l.lock(l.open())
+		ready()
+	},
+	{"leaked-lock-of-running-goroutine", dropped}: func(l label, ready func()) {
+		l.lock(l.open())
+		work(ready)
+	},
+	{"leaked-sessions", dropped}: func(l label, ready func()) {
+		for i := 0; i < 20; i++ {
+			l.open()
+		}
+		ready()
+	},
+	{"only-the-id", dropped}: func(l label, ready func()) {
+		// It starts like a Session: two pointers and the ID.
+		retain(&struct {
+			client *clientv3.Client
+			job    *job
+			lease  clientv3.LeaseID
+		}{client, &job{attempts: 60}, l.open().Lease()})
+		ready()
+	},
+	{"only-the-done-channel", dropped}: func(l label, ready func()) {
+		retain(l.open().Done())
+		ready()
+	},
+	{"sync-pool", dropped}: func(l label, ready func()) {
+		pool.Put(l.open())
+		ready()
+	},
+}

@@ -1,0 +1,106 @@
+"""Reading the allocation bits of a synthetic Go heap."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.processes.local.go_heap import PAGE_BYTES, GoHeap, Slot, SlotState
+from lockdoctor.processes.local.go_layouts import RUNTIME_LAYOUTS
+from tests.support.fakes.go_process import GLOBALS, SPAN_FIELDS_1_22, FakeGoMemory
+
+UNKNOWN = Slot(SlotState.UNKNOWN)
+
+
+def find_heap(memory):
+    return GoHeap.find(memory, memory.layout, memory.allocate(112))
+
+
+@given(
+    version=st.sampled_from(sorted(RUNTIME_LAYOUTS)),
+    slot_bytes=st.sampled_from([8, 48, 64, 1408, 5 * PAGE_BYTES]),
+    arena=st.integers(0, 60),
+    data=st.data(),
+)
+def test_slot_is_free_only_if_it_neither_survived_nor_was_allocated_since(
+    version, slot_bytes, arena, data
+):
+    slot_count = max(1, PAGE_BYTES // slot_bytes)
+    indexes = st.integers(0, slot_count - 1)
+    survivors, free_index = data.draw(st.sets(indexes)), data.draw(st.integers(0, slot_count))
+    index = data.draw(indexes | st.sampled_from([max(0, free_index - 1), free_index % slot_count]))
+    memory = FakeGoMemory(version)
+    start = memory.add_span(slot_bytes, survivors, free_index, arena=arena)
+    address = start + index * slot_bytes + data.draw(st.integers(0, slot_bytes - 1))
+
+    slot = find_heap(memory).read_slot(address)
+
+    unmarked = SlotState.NEW if index < free_index else SlotState.FREE
+    assert slot == Slot(SlotState.SURVIVOR if index in survivors else unmarked, slot_bytes)
+
+
+def test_green_teas_mark_bits_at_the_end_of_a_span_are_no_slot():
+    memory = FakeGoMemory()
+    start = memory.add_span(64, survivors=[125], nelems=126)
+    heap = find_heap(memory)
+
+    assert heap.read_slot(start + 126 * 64 - 1).state is SlotState.SURVIVOR
+    assert heap.read_slot(start + 126 * 64) == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        pytest.param({"state": 0}, id="freed span"),
+        pytest.param({"state": 2}, id="stack"),
+        pytest.param({"startAddr": 0xC0_0100_0000}, id="mspan reused for other pages"),
+        pytest.param({"allocCount": 2}, id="sweep or allocation half done"),
+        pytest.param({"allocBits": 8}, id="bits not mapped"),
+        pytest.param({"elemsize": 0}, id="span not set up"),
+    ],
+)
+def test_slot_of_an_unusable_span_is_never_free(fields):
+    memory = FakeGoMemory()
+    start = memory.add_span(64, survivors=[7], **fields)
+
+    assert find_heap(memory).read_slot(start) == UNKNOWN
+
+
+@pytest.mark.parametrize(("sweep_count", "state"), [(2, SlotState.FREE), (99, SlotState.UNKNOWN)])
+def test_span_that_is_swept_during_a_read_is_read_again(sweep_count, state):
+    class SweptMemory(FakeGoMemory):
+        generations = iter(())
+
+        def read(self, address, size):
+            if generation := next(self.generations, None):
+                self.change_span(start, sweepgen=generation)
+            return super().read(address, size)
+
+    memory = SweptMemory()
+    start = memory.add_span(64)
+    heap = find_heap(memory)
+    memory.generations = iter([0, 0, *range(1, sweep_count + 1)])  # after the span is looked up
+
+    assert heap.read_slot(start).state is state
+
+
+@pytest.mark.parametrize("address", [0, GLOBALS, 0xC0_0200_0000, (1 << 64) - 1])
+def test_address_outside_any_span_is_unknown(address):
+    assert find_heap(FakeGoMemory()).read_slot(address) == UNKNOWN
+
+
+@pytest.mark.parametrize(("actual", "assumed"), [(21, 27), (27, 21)])
+def test_heap_of_another_layout_is_not_found(actual, assumed):
+    memory = FakeGoMemory(actual)
+
+    assert GoHeap.find(memory, RUNTIME_LAYOUTS[assumed], memory.allocate(112)) is None
+
+
+@given(st.dictionaries(st.sampled_from(sorted(SPAN_FIELDS_1_22)), st.integers(0, (1 << 64) - 1)))
+def test_span_with_any_fields_never_frees_a_survivor(changes):
+    memory = FakeGoMemory()
+    fields = {name: value % 256 ** SPAN_FIELDS_1_22[name][1] for name, value in changes.items()}
+    start = memory.add_span(64, survivors=[0], **fields)
+
+    state = find_heap(memory).read_slot(start).state
+
+    assert state is not SlotState.FREE or {"allocBits", "allocCount"} <= fields.keys()
