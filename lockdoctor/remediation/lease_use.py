@@ -15,7 +15,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.write_policy.facts import Role
 from lockdoctor.errors import AccessDeniedError
-from lockdoctor.remediation.context import RemediationContext, read_queue_of
+from lockdoctor.remediation.context import RemediationContext, read_keys, read_queue_of
 
 
 class HoldHistory:
@@ -46,19 +46,25 @@ class RoleReader:
         self._report = report
         self._policy = policy
 
-    async def read_roles(
-        self, keys: Collection[LockKey], selected: Collection[bytes]
-    ) -> dict[bytes, Role]:
-        """Return the role of each key, given the keys on the same lease that are to be freed."""
-        roles = dict.fromkeys((key.key for key in keys), Role.HOLD)
-        for key in keys:
+    async def read_others(
+        self, attached: Collection[bytes], selected: Collection[bytes]
+    ) -> tuple[dict[bytes, LockKey], dict[bytes, Role]]:
+        """
+        Read a lease's keys that are not to be freed, and what its session does with each.
+
+        Raises:
+            AccessDeniedError: This etcd user may not read one of them.
+        """
+        keys = await read_keys(self._context.key_writer, sorted({*attached}.difference(selected)))
+        roles = dict.fromkeys(keys, Role.HOLD)
+        for key in keys.values():
             # A key whose queue may not be read might hold its lock.
             with contextlib.suppress(AccessDeniedError):
                 locks = await read_queue_of(self._context, key)
                 if locks is None:
                     locks = group_into_locks([key], key.key, Policy(recipes=self._context.recipes))
                 roles[key.key] = self._find_role(key, locks, selected)
-        return roles
+        return keys, roles
 
     @cached_property
     def _scanned(self) -> Mapping[Hold, LockReport]:
@@ -79,13 +85,21 @@ class RoleReader:
         # Not gRPC's or go-zero's registration: that is how an ordinary replica registers.
         if lock.has_fixed_kind and self._context.recipes.by_name(lock.layout).is_product:
             return Role.PRODUCT
-        kind = self._policy.kind_of(lock.name) or lock.kind
-        if kind is not Kind.LOCK:
-            return Role.LEADER if kind is Kind.ELECTION else Role.OTHER
-        if self._policy.settings_for(lock.name).declaring_tables:
-            return Role.HOLD
-        if has_leader_word(lock.name):
-            return Role.LEADER
         is_healthy = report is not None and not (report.verdict.severity or report.is_undetermined)
         is_new = key.create_revision > self._report.cluster.revision
-        return Role.HEALTHY_HOLD if is_healthy or is_new else Role.HOLD
+        return classify_work(lock, self._policy, may_be_long=not (is_healthy or is_new))
+
+
+def classify_work(lock: Lock, policy: Policy, *, may_be_long: bool = True) -> Role:
+    """Return what a session would lose with a key that it holds: a leadership, a job or neither."""
+    kind = policy.kind_of(lock.name) or lock.kind
+    if kind not in {Kind.LOCK, Kind.UNKNOWN}:
+        return Role.LEADER if kind is Kind.ELECTION else Role.OTHER
+    # A single key such as /app/leader has no known kind. Its table or its name counts all the same.
+    if policy.settings_for(lock.name).declaring_tables:
+        return Role.HOLD
+    if has_leader_word(lock.name):
+        return Role.LEADER
+    if kind is Kind.UNKNOWN:
+        return Role.OTHER
+    return Role.HOLD if may_be_long else Role.HEALTHY_HOLD

@@ -11,14 +11,17 @@ from functools import cached_property
 
 from lockdoctor.core.formatting import and_more, display_name, safe
 from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
-from lockdoctor.core.locks.recipes.registry import RecipeRegistry
+from lockdoctor.core.locks.locks import Lock, LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.facts import Role
 from lockdoctor.output.messages.clients import Client, HolderLine, log_lines, merge_clients
 from lockdoctor.output.messages.holder import name_seen_holder
 from lockdoctor.remediation.cautions import MAX_NAMES, format_names
+from lockdoctor.remediation.lease_use import classify_work
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import ActionResult, HolderWork, Target
 
@@ -26,9 +29,9 @@ from lockdoctor.remediation.plan.model import ActionResult, HolderWork, Target
 class HolderIndex:
     """What each process or session holds, according to one report. It reads nothing from etcd."""
 
-    def __init__(self, report: Report, recipes: RecipeRegistry) -> None:
+    def __init__(self, report: Report, policy: Policy) -> None:
         self._report = report
-        self._recipes = recipes
+        self._policy = policy
 
     def name_process(self, lease_id: LeaseId) -> str | None:
         """Name the process that this run found to keep a lease alive, as in "orders (pid 4711)"."""
@@ -50,14 +53,15 @@ class HolderIndex:
         if not (target.lease_id and target.frees_lock):
             return None
         process = self._processes.get(target.lease_id, "")
-        unread = {}
-        for key in target.kept:
-            if not key.startswith(self._report.prefixes):
-                recipe, name = self._recipes.match_key(LockKey(key, 0, 0, 0, target.lease_id))
-                if recipe.kind in CONTENDED_KINDS:
-                    unread[key] = name
+        names = (key for key in target.kept if not key.startswith(self._report.prefixes))
+        keys = [LockKey(name, 0, 0, 0, target.lease_id) for name in names]
+        locks = filter(self._is_work, group_into_locks(keys, b"", self._policy))
+        unread = {key.key: lock.name for lock in locks for key in lock.contenders}
         held = self._held.get(process or target.lease_id, {})
         return HolderWork(process=process, held=held, unread=unread)
+
+    def _is_work(self, lock: Lock) -> bool:
+        return classify_work(lock, self._policy) is not Role.OTHER
 
     @cached_property
     def _processes(self) -> dict[LeaseId, str]:
@@ -77,7 +81,7 @@ class HolderIndex:
         held: dict[str | LeaseId, dict[bytes, bytes]] = defaultdict(dict)
         for report in sorted(self._report.all_locks, key=lambda report: -report.held_s):
             lock = report.lock
-            if lock.kind in CONTENDED_KINDS and not (report.is_released or lock.foreign_holder):
+            if self._is_work(lock) and not (report.is_released or lock.foreign_holder):
                 for key in lock.owners:
                     held[self._processes.get(key.lease_id, key.lease_id)][key.key] = lock.name
         return held

@@ -1,7 +1,6 @@
 """Build a `revoke` plan from a scan report and fresh reads of each candidate."""
 
 import contextlib
-from collections.abc import Collection
 from itertools import takewhile
 
 from msgspec.structs import replace
@@ -139,7 +138,7 @@ class _Planner:
         self._report = report
         self._selection = selection
         self._policy = policy
-        self._holders = HolderIndex(report, context.recipes)
+        self._holders = HolderIndex(report, policy)
         self._history = HoldHistory(context.cluster)
         self._cycles = CycleFinder(context, report, selection)
         self._roles = RoleReader(context, report, policy)
@@ -205,18 +204,11 @@ class _Planner:
         if key.key not in attached or len(attached) > self._selection.max_keys:
             return None
         with contextlib.suppress(AccessDeniedError):
-            roles = (await self._read_others(attached, [key.key]))[1]
+            roles = (await self._roles.read_others(attached, [key.key]))[1]
             keys = tuple(OtherKey(other, False, role) for other, role in roles.items())
             lease = LeaseFacts(key_count=len(attached), other_keys=keys)
             return None if find_obstacle(lease, self._selection) else name
         return None
-
-    async def _read_others(
-        self, attached: Collection[bytes], selected: Collection[bytes]
-    ) -> tuple[dict[bytes, LockKey], dict[bytes, Role]]:
-        """Read a lease's unselected keys, and what its session does with each."""
-        keys = await read_keys(self._context.key_writer, sorted({*attached}.difference(selected)))
-        return keys, await self._roles.read_roles(keys.values(), selected)
 
     async def _read_again(
         self, candidate: Candidate, lease: Sample | FailedSample | None
@@ -234,7 +226,7 @@ class _Planner:
         )
         if may_revoke:
             try:
-                others, roles = await self._read_others(attached, names)
+                others, roles = await self._roles.read_others(attached, names)
                 keys |= others
             except AccessDeniedError:
                 # etcd 3.4 lists a lease's keys even to a role that may not read them.

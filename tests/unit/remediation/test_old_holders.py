@@ -57,6 +57,17 @@ def test_key_in_an_unscanned_queue_may_be_a_waiter(incident):
     assert advice.endswith("which still holds or waits for /other/job")
 
 
+@pytest.mark.parametrize("selection", ["/l/a", "/l/a -p /l/ -p /app/"])
+def test_one_key_leader_is_named_and_a_registration_is_not(incident, selection):
+    session = incident.lock("/l/a")
+    for key in (b"/app/leader", b"/app/web-1"):
+        incident.cluster.put(key, b"web-1", session)
+
+    advice = advise(incident, f"revoke {selection}", "/l/a\n")
+
+    assert ("/app/leader" in advice, "/app/web-1" in advice) == (True, False)
+
+
 def test_job_on_another_session_of_the_process_is_named_and_its_wait_is_not(incident):
     leak, job, _ = map(incident.lock, ("/l/a", "/l/job", "/l/other"))
     process = mixer(leak, job, incident.lock("/l/other"))

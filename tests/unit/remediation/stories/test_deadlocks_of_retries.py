@@ -100,6 +100,38 @@ def test_no_session_is_offered_if_one_leads_and_the_other_runs_a_long_job(incide
     assert "or restart a holder" in unwrapped(screen)
 
 
+@pytest.mark.parametrize(
+    ("key", "setting", "is_ended"),
+    [
+        ("/app/leader", "", False),
+        ("/app/leader", 'kind = "registration"', True),
+        ("/app/export", 'max_hold = "1d"', False),
+        ("/app/export", 'suspect_after = "1d"', True),
+        ("/app/export", "", True),
+    ],
+)
+def test_session_is_not_offered_if_it_has_a_one_key_leader_or_declared_job(
+    incident, key, setting, is_ended
+):
+    Path("lockdoctor.toml").write_text(f'[[lock]]\nname = "{key}"\n{setting}' if setting else "")
+    session, _ = deadlock_replicas(incident)
+    incident.cluster.put(key.encode(), b"web-1", session)
+
+    incident.run(f"revoke {A}", "deadlock\n\n")
+
+    assert (session not in incident.cluster.lease_ids) is is_ended
+
+
+def test_session_is_not_offered_if_the_scan_could_not_classify_its_other_hold(incident):
+    session, other = incident.lock(A), incident.lock(B)
+    incident.lock("/shop/job", session)
+    incident.lock(B, session), incident.lock(A, other)
+
+    screen = unwrapped(incident.run(f"revoke {A} -p /shop/ --force", "deadlock\n\n"))
+
+    assert (session in incident.cluster.lease_ids, "holds 1 more lock" in screen) == (True, True)
+
+
 @pytest.mark.parametrize("is_by_name", [True, False])
 def test_role_that_cannot_list_keys_is_warned_of_the_deadlock_and_told_its_cure(
     incident, is_by_name
