@@ -195,7 +195,8 @@ class OutputError(LockdoctorError):
 def format_install_hint(extra: str) -> str:
     """Return instructions for installing an extra with the tool that installed lockdoctor."""
     environment = Path(sys.prefix)
-    command = "pipx install --force"
+    # pipx first reads the package with its own Python, which may be too old.
+    command = f"pipx install --force --python {shlex.quote(str(Path(sys.executable).resolve()))}"
     if (environment / "uv-receipt.toml").exists():
         command = "uv tool install --reinstall"
     elif sys.prefix != sys.base_prefix and not (environment / "pipx_metadata.json").exists():

@@ -31,6 +31,6 @@ def demo(flags: DemoFlags) -> int:
     The demo finds the leak, revokes the lease, confirms the fix and cleans up,
     in about 40s. On a terminal it waits for Enter between its steps. It uses
     the etcd in LOCKDOCTOR_ETCD, in PATH, or from the `demo` extra (in a
-    checkout: pipx install --force '.[demo]').
+    checkout: pipx install --force --python python3.15 '.[demo]').
     """
     return run_demo(keep=flags.keep)

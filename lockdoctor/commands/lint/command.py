@@ -69,9 +69,9 @@ def lint(flags: LintFlags) -> int:
     Find leaked sessions and locks in source code.
 
     Analyzes Go code that uses etcd's client, and Python code that uses etcd3 or etcd3gw. It needs
-    neither Go nor etcd, only the `lint` extra (in a checkout: pipx install --force '.[lint]').
-    `lockdoctor explain RULE` shows an example and its fix. To suppress a finding, put
-    `// lockdoctor: ignore[RULE] REASON` on or above its line.
+    neither Go nor etcd, only the `lint` extra (in a checkout: pipx install --force --python
+    python3.15 '.[lint]'). `lockdoctor explain RULE` shows an example and its fix. To suppress a
+    finding, put `// lockdoctor: ignore[RULE] REASON` on or above its line.
     """
     baseline = None if flags.baseline is None else render.read_baseline(flags.baseline)
     report = lint_paths(flags.paths, notes=flags.notes)
