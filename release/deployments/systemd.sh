@@ -11,13 +11,14 @@ read_step() { # NUMBER
 prepare() {
   from_debian e2fsprogs mmdebstrap openssh-client python3-aiosmtpd qemu-system-x86 socat
   create_debian --include linux-image-cloud-amd64,zstd,systemd-sysv,udev,dbus,openssh-server \
-    --include curl,prometheus-node-exporter,python3-venv
+    --include curl,prometheus-node-exporter
+  from_conda_forge "$PWD/root/opt/python3.15" --always-copy --relocate-prefix /opt/python3.15 python=3.15
   cp -a src root/
   ssh-keygen -q -N '' -t ed25519 -f key
   install -D key.pub root/root/.ssh/authorized_keys
   # Step 1 needs the network, and pip is many times slower under emulation.
   mount -t proc proc root/proc
-  env -i PATH=/usr/sbin:/usr/bin chroot root bash -c "$(read_step 1)" >install.log
+  env -i PATH=/opt/python3.15/bin:/usr/sbin:/usr/bin chroot root bash -c "$(read_step 1)" >install.log
   umount root/proc
   printf '[Match]\nName=e*\n[Network]\nAddress=10.0.2.15/24\n' >root/etc/systemd/network/guest.network
   systemctl --quiet --root root enable systemd-networkd

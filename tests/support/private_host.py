@@ -6,6 +6,7 @@ import pwd
 import shlex
 import shutil
 import subprocess
+import sys
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,14 +18,19 @@ import pytest
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 TIMEOUT_S = 300
 
+# $1 is the directory of the tests' Python, which the empty /opt may hide, so it is mounted anew.
 # `cat` keeps the namespace until its input is closed, which also happens if pytest is killed.
 _SET_UP = """
 mount -t tmpfs -o mode=755 tmpfs /opt
 cp -a /etc/. /opt
 mount --move /opt /etc
+cd "$1"
 for directory in /opt /usr/local/bin /usr/local/sbin /var/lib /var/log; do
   mount -t tmpfs -o mode=755 tmpfs $directory
 done
+mkdir /opt/python3.15
+mount --bind --no-canonicalize . /opt/python3.15
+ln -s /opt/python3.15/bin/python3.15 /usr/local/bin/
 mkdir -p /etc/cron.d /etc/systemd/system
 for program in systemctl journalctl; do
   printf '#!/bin/sh\\necho "$*" >>/var/log/%s\\n' $program >/usr/local/sbin/$program
@@ -38,7 +44,7 @@ exec cat
 @dataclass(frozen=True)
 class PrivateHost:
     """
-    A host with a copy of /etc, and with /opt, /var/lib and the like empty.
+    A host with a copy of /etc, and with /opt, /var/lib and the like empty but for Python 3.15.
 
     It runs no systemd. `systemctl` only logs its arguments to /var/log/systemctl.
     """
@@ -106,11 +112,9 @@ def run(command: Sequence[str], typed: str = "") -> subprocess.CompletedProcess[
 def _find_obstacle() -> str | None:
     if os.geteuid() != 0:
         return "only root can install a service"
-    for program in ("unshare", "nsenter", "setpriv", "runuser", "useradd", "/usr/bin/python3"):
+    for program in ("unshare", "nsenter", "setpriv", "runuser", "useradd"):
         if not shutil.which(program):
             return f"{program} is missing"
-    if run(["/usr/bin/python3", "-c", "import ensurepip"]).returncode:
-        return "/usr/bin/python3 cannot create a virtual environment (python3-venv)"
     if "lockdoctor" in {account.pw_name for account in pwd.getpwall()}:
         return "this machine already has the user lockdoctor"
     if run(["unshare", "--mount", "true"]).returncode:
@@ -124,7 +128,16 @@ def private_host() -> Iterator[PrivateHost]:
     if obstacle := _find_obstacle():
         pytest.skip(obstacle)
     with subprocess.Popen(
-        ["unshare", "--mount", "--propagation=private", "sh", "-ec", _SET_UP],
+        [
+            "unshare",
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-ec",
+            _SET_UP,
+            "sh",
+            sys.base_prefix,
+        ],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
