@@ -69,6 +69,7 @@ NEVER: dict[Sentence, str] = {
     str: "an adapter's own message: the fake cluster has none",
     Advice.NOTHING_TO_DO_LEASE_ENDED: "a report leaves out sessions that have ended",
     Part.KEYS_AT_END: "the fake cluster answers every read of keys",
+    Part.LEASE_USE: "only `revoke --sessions` has it; tests/unit/remediation covers it",
     keys.QueueCut: "every world is scanned whole; tests/unit/core cuts queues",
     UndeterminedReason.QUEUE_CUT: "as QueueCut",
     Advice.SCAN_WHOLE_LOCK: "as QueueCut",

@@ -135,6 +135,7 @@ def build_revoke_scan_request(
         mode=run.mode,
         scans_sessions=selection.sessions or bool(selection.leases),
         decides_all_sessions=True,
+        watches_lease_use=selection.sessions,
         may_follow_up=may_follow_up,
     )
 

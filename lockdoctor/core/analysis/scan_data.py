@@ -107,6 +107,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     leadership: Leadership
     sessions: SessionData
     coverage_gaps: tuple[CoverageGap, ...]
+    leases_used_at: Mapping[LeaseId, float] = {}
+    """When each lease last got a key under any prefix. Only `revoke --sessions` watches that."""
     blocking_keys: Sequence[LockKey] = ()
     """Plain keys that once blocked a mutex and still exist, but are omitted from the snapshots."""
     progress: Mapping[bytes, ProgressSample] = {}

@@ -28,6 +28,7 @@ class Part(enum.Enum):
     EARLIER_WAITERS = "queues for waiters that gave up since the last check"
     """The old revisions that a plan searches for other keys of a holder's lease."""
     HOLDER_WAITS = "leases that may be waiting for another lock"
+    LEASE_USE = "writes outside the prefixes, so a session that locks there may look idle"
     HISTORY = "history of earlier runs"
     """What earlier runs stored."""
     OTHER_SOURCES = "other sources"
@@ -77,6 +78,9 @@ class CoverageGapReason(enum.Enum):
     LOGIN_THROUGH_PROXY = (
         "a watch with a login through grpc-proxy can overload etcd. Connect to etcd directly"
     )
+    TOO_MANY_WRITES = "the watch of all keys stopped at 20 MB"
+    KEYS_HIDDEN = "this etcd user may not read all keys"
+    NO_WINDOW = "--window 0 opens no watch"
     LATER_TURN = "later checks search them in turn"
     WAITS_HIDDEN = "this etcd user may not read the keys that would show it"
 

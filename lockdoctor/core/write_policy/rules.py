@@ -448,9 +448,9 @@ def session_of_another_process(facts: Facts, request: Request) -> Risk:
     return reasons.NotFlagged(facts.verdict) if is_other else None
 
 
-def session_in_use(facts: Facts, request: Request) -> Risk:
-    """`--pid` is given, and the lease is older than the scan, which saw a key on it."""
-    return reasons.NotFlagged(facts.verdict) if request.pids and facts.was_in_use else None
+def session_in_use(facts: Facts, _: Request) -> Risk:
+    """The lease is older than the command, which saw a key on it under any prefix."""
+    return reasons.NotFlagged(facts.verdict) if facts.was_in_use else None
 
 
 def session_without_leak(facts: Facts, request: Request) -> Risk:

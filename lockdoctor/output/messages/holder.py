@@ -24,11 +24,13 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.recent_runs import SeenHolder
+from lockdoctor.core.model.verdict import SESSION_LEAKS
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.leases_in_question import list_traced_leases
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import is_unknown_kind
 from lockdoctor.output.messages.candidates import (
+    CANDIDATES,
     candidate_lines,
     lacks_keepalives,
     list_candidates,
@@ -70,10 +72,7 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
     """
     verdict, lock = finding
     if lock is None:
-        found = keepalive_process_lines(report, verdict.leases, is_leak=True) or _count_lines(
-            finding
-        )
-        found = found or [*_address_lines(finding)]
+        found = _keyless_owner_lines(finding, report) or [*_address_lines(finding)]
         if found or not (verdict.leases and has_searched(report)):
             return found
         return [*not_found_lines(report, verdict.leases, lock=None)]
@@ -98,6 +97,18 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         return [HolderLine(HOLDER, f"{process} has exited. {_describe_expiry(lock, report)}")]
     addresses = list(_address_lines(finding)) if may_have_found_holders(report) else []
     return _list_leads(lock, key.lease_id, report, addresses)
+
+
+def _keyless_owner_lines(finding: Finding, report: Report) -> list[HolderLine]:
+    """Name the processes that keep the leases of a finding without a lock alive."""
+    verdict, leaking = finding.verdict, _list_leaking_clients(report)
+    if verdict.kind in SESSION_LEAKS and leaking:
+        return keepalive_process_lines(report, verdict.leases, is_leak=True, clients=leaking)
+    lines = keepalive_process_lines(report, verdict.leases, is_leak=True)
+    if verdict.kind in SESSION_LEAKS:
+        # The leak may be on another host, and these leases a healthy service's pool.
+        lines = [line._replace(label=CANDIDATES) for line in lines]
+    return lines or _count_lines(finding)
 
 
 def _list_leads(
@@ -188,13 +199,11 @@ def is_holder_found(finding: Finding, report: Report) -> bool:
 
 def is_holder_known(finding: Finding, report: Report) -> bool:
     """Return whether a process or an address is known to be behind a finding."""
-    verdict, lock = finding
+    lock = finding.lock
     if any(_address_lines(finding)):
         return True
     if lock is None:
-        return bool(
-            keepalive_process_lines(report, verdict.leases, is_leak=True) or _count_lines(finding)
-        )
+        return any(line.label == HOLDER for line in _keyless_owner_lines(finding, report))
     lease_id = lock.lock.holder.lease_id if lock.lock.holder else NO_LEASE
     return lease_id in report.seen_holders or name_lease_holder(report, lease_id) is not None
 
@@ -264,20 +273,23 @@ def describe_source_gaps(report: Report) -> list[str]:
 
 
 def keepalive_process_lines(
-    report: Report, leases: Collection[LeaseId], *, is_leak: bool
+    report: Report, leases: Collection[LeaseId], *, is_leak: bool, clients: Sequence[Client] = ()
 ) -> list[HolderLine]:
     """
     Name the processes that keep several of these leases alive, sorted by how many they keep.
 
     Args:
         is_leak: Whether the leases are a finding. If so, a process is named even for fewer leases.
+        clients: The only processes to name, if not all.
     """
     # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
     # so that the number agrees with the rest of the report.
     keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
     counted, noun = (keyless, "keyless lease") if keyless & {*leases} else ({*leases}, "lease")
     lines = []
-    for client in sorted(merge_clients(report), key=lambda client: -len(counted & client.leases)):
+    for client in sorted(
+        clients or merge_clients(report), key=lambda it: -len(counted & it.leases)
+    ):
         kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
         # A goroutine dump may not show every lease ID, so one lease is enough for a process that is
         # known only from a dump.
@@ -302,13 +314,30 @@ def keepalive_process_lines(
     return lines
 
 
-def list_leaking_pids(report: Report) -> list[int]:
-    """Return the local processes that keep several keyless leases alive, by how many they keep."""
+def _list_leaking_clients(report: Report) -> list[Client]:
+    """
+    Return the processes that have gained several keyless leases, most leases first.
+
+    How many a process has proves nothing, because a healthy pool can be of any size.
+    """
     keyless = {session.trace.lease_id for session in report.sessions}
-    processes = (client.local for client in merge_clients(report) if client.local)
-    kept = {process.pid: len(process.leases & keyless) for process in processes}
-    # One or two keyless leases may be a healthy replica's own sessions, between two holds.
-    return sorted((pid for pid in kept if kept[pid] >= MIN_KEYLESS_LEASES), key=lambda p: -kept[p])
+    gained = {session.trace.lease_id for session in report.sessions if session.is_gained}
+    leaking = (it for it in merge_clients(report) if len(it.leases & gained) >= MIN_KEYLESS_LEASES)
+    return sorted(leaking, key=lambda client: -len(client.leases & keyless))
+
+
+def list_leaking_pids(report: Report) -> list[int]:
+    """Return the local processes whose leaked sessions `revoke --sessions --pid` would offer."""
+    offered = {session.trace.lease_id for session in report.sessions}
+    processes = filter(None, (client.local for client in _list_leaking_clients(report)))
+    return [process.pid for process in processes if process.leases & offered]
+
+
+def are_sessions_traced(report: Report) -> bool:
+    """Return whether --pid or --local found the process of every keyless lease."""
+    keyless = {session.trace.lease_id for session in report.sessions}
+    found = (client.leases for client in merge_clients(report) if client.local)
+    return report.local_processes is not None and not keyless.difference(*found)
 
 
 def _count_lines(finding: Finding) -> list[HolderLine]:

@@ -36,7 +36,6 @@ from lockdoctor.output.messages.steps import (
     find_code,
     find_holder,
     find_limit_time,
-    find_process,
     inspect_step,
     is_only_suspect,
     is_short,
@@ -46,6 +45,7 @@ from lockdoctor.output.messages.steps import (
     scan_at_limit,
     stop_rewriter,
     stopped_holder_steps,
+    trace_sessions,
     unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import Flags
@@ -102,7 +102,7 @@ def _add_session_steps(
     # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
     # remain, and only a note reports them.
     if may_be_leaked_sessions(report):
-        own += end_sessions(report) or [find_process(report)]
+        own += end_sessions(report) or trace_sessions(report)
     merged = list(steps)
     for step in own:
         if not any((it.command, it.text) == (step.command, step.text) for it in merged):

@@ -29,7 +29,7 @@ from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lo
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.candidates import find_missing_privilege, has_only_old_replies
-from lockdoctor.output.messages.clients import MAX_LISTED, HolderLine, collect_evidence
+from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, find_code_list
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
@@ -37,7 +37,12 @@ from lockdoctor.output.messages.findings import (
     find_leaking_lease,
     underlying_leak,
 )
-from lockdoctor.output.messages.holder import is_holder_known, list_leaking_pids, name_lease_holder
+from lockdoctor.output.messages.holder import (
+    are_sessions_traced,
+    is_holder_known,
+    list_leaking_pids,
+    name_lease_holder,
+)
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
     ask_about_each,
@@ -61,6 +66,9 @@ MAX_STEP_CHARS = 1000
 
 MAX_OWN_STEPS = 6
 """If more holds may be healthy, they share one step, which asks about each."""
+
+MAX_PIDS = 40
+"""More would not fit in MAX_STEP_CHARS. The next scan names the other processes."""
 
 DEFAULT_WINDOW_S = 60
 
@@ -214,24 +222,27 @@ def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
     """Return the steps that end a session leak, or else the search for its process."""
     # A dump or a capture names the process too, but `revoke` needs its PID.
     is_found = report.local_processes is not None and is_holder_known(finding, report)
-    return end_sessions(report) or ([] if is_found else [find_process(report)])
+    return end_sessions(report) or ([] if is_found else trace_sessions(report))
+
+
+def trace_sessions(report: Report) -> list[Step]:
+    """Return the search for the keyless leases' processes, unless all of them were found."""
+    return [] if are_sessions_traced(report) else [find_process(report)]
 
 
 def end_sessions(report: Report) -> list[Step]:
     """
-    Return a `revoke` for each local process that keeps several keyless leases alive.
+    Return one `revoke` for all the local processes that leak sessions, if there are any.
 
     Keyless leases belong to no prefix. Without --pid, `revoke` could end another service's idle
     session, so no step suggests that.
     """
     user_flags, prefixes = report.user_flags.for_several_locks(), list_repeated_prefixes(report)
     note = "on the scanned host, as root" if user_flags.is_portable else "here, as root"
-    steps = []
-    for pid in list_leaking_pids(report)[:MAX_LISTED]:
-        flags: Flags = {"--sessions": True, "--pid": pid}
-        command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
-        steps.append(Step("If they are not a pool", command, note, purpose=Purpose.REVOKE))
-    return steps
+    pids = list(map(str, list_leaking_pids(report)[:MAX_PIDS]))
+    flags: Flags = {"--sessions": True, "--pid": pids}
+    command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
+    return [Step("If they are not a pool", command, note, purpose=Purpose.REVOKE)] if pids else []
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:

@@ -173,7 +173,9 @@ def test_pid_skips_a_session_of_another_process_or_in_use_even_with_force(risk, 
     own, flags = replace(SESSION, pid=7), {"pids": frozenset({7}), "force": force}
 
     assert outcomes(replace(own, **risk), **flags) == ONLY_BY_NAME
-    assert (outcomes(own, **flags), outcomes(replace(own, **risk))) == (ALLOWED, ALLOWED)
+    assert outcomes(own, **flags) == ALLOWED
+    without_pid = outcomes(replace(own, **risk), force=force)
+    assert without_pid == (ONLY_BY_NAME if "was_in_use" in risk else ALLOWED)
 
 
 def test_pid_lets_only_a_prompt_ask_without_a_leak():

@@ -12,8 +12,9 @@ from lockdoctor.output.messages.holder import holder_lines
 from lockdoctor.output.messages.next_steps import next_steps
 from tests.golden.approved import incidents
 from tests.golden.approved.incidents import sampled, take
-from tests.support.commands.incident import unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 from tests.support.factories.processes import a_process, goroutine_counts
+from tests.support.fakes.host import FakeHost
 
 BLAME = "Waiters on /jobs/orders give up"
 
@@ -28,9 +29,9 @@ def leak_beside(other_locks):
 
 
 def searched(report, **lease_counts):
-    """Return the report after --local, which found that pid 1, 2, ... keep so many sessions."""
+    """Return the report after --local, which found that pid 1, 2, ... gained so many sessions."""
     (leak,) = report.session_verdicts
-    keyless = tuple(session.trace.lease_id for session in report.sessions)
+    keyless = tuple(session.trace.lease_id for session in report.sessions if session.is_gained)
     leases = iter(keyless)
     processes = (
         LocalProcess(pid=pid, program=name, user="app", leases=frozenset(islice(leases, kept)))
@@ -53,15 +54,34 @@ def test_unknown_process_is_searched_for_once_whatever_else_is_reported(other_lo
     assert not any("--sessions" in step for step in steps)
 
 
-def test_each_process_with_three_sessions_has_a_step_and_one_with_two_has_none():
+def test_one_step_names_each_process_that_gained_three_sessions():
     report = searched(leak_beside([]), replica=2, orders=3, billing=5)
 
     assert [step for step in commands(report) if "--sessions" in step] == [
-        "lockdoctor revoke --prefix /my-lock/ --sessions --pid 3",
-        "lockdoctor revoke --prefix /my-lock/ --sessions --pid 2",
+        "lockdoctor revoke --prefix /my-lock/ --sessions --pid 3 --pid 2"
     ]
     named = holder_lines(Finding(report.session_verdicts[0], None), report)
-    assert [line.text.split()[0] for line in named][:2] == ["billing", "orders"]
+    assert [line.text.split()[0] for line in named] == ["billing", "orders"]
+
+
+@pytest.mark.parametrize("is_leak_here", [True, False])
+def test_pool_of_another_service_gets_no_step_and_is_no_holder(incident, monkeypatch, is_leak_here):
+    cluster, host = incident.cluster, FakeHost(monkeypatch)
+    host.keep_alive(500, [cluster.session(15) for _ in range(4)])
+    for second in range(2, 20):
+        cluster.at(
+            cluster.now + second,
+            lambda: host.keep_alive(409, [cluster.session(15)][: int(is_leak_here)]),
+        )
+
+    first = incident.run("scan /jobs/")
+    follow_up = incident.run("scan /jobs/ --local")
+
+    assert "session leak" in first
+    assert "Holder: app500" not in unwrapped(follow_up)
+    assert revoke_steps(follow_up) == is_leak_here * [
+        "lockdoctor revoke --prefix /jobs/ --sessions --pid 409"
+    ]
 
 
 @pytest.mark.parametrize(("session_count", "has_step"), [(9, False), (10, True)])
@@ -76,11 +96,17 @@ def test_note_on_keyless_leases_has_a_step_beside_other_findings(incident, sessi
     assert ("lockdoctor scan /jobs/ --local" in screen) is has_step
 
 
-@pytest.mark.parametrize(("session_count", "has_step"), [(9, False), (10, True)])
-def test_sessions_that_only_a_note_counts_have_a_step_once_their_process_is_known(
-    session_count, has_step
+@pytest.mark.parametrize(
+    ("session_count", "is_gained", "has_step"),
+    [(9, True, False), (10, True, True), (10, False, False)],
+)
+def test_sessions_that_only_a_note_counts_have_a_step_if_their_process_gained_them(
+    session_count, is_gained, has_step
 ):
     report = sampled(lambda cluster: [cluster.session(15) for _ in range(session_count)])
+    report = replace(
+        report, sessions=tuple(replace(it, is_gained=is_gained) for it in report.sessions)
+    )
     leases = frozenset(session.trace.lease_id for session in report.sessions)
     process = LocalProcess(pid=7, program="orders", user="app", leases=leases)
 
@@ -88,12 +114,14 @@ def test_sessions_that_only_a_note_counts_have_a_step_once_their_process_is_know
 
     assert not report.findings
     assert ("lockdoctor revoke --prefix /my-lock/ --sessions --pid 7" in steps) is has_step
+    assert "lockdoctor help processes" not in steps
     assert not any("--sessions" in step for step in commands(report))
 
 
 def test_process_that_only_a_dump_names_is_searched_for_its_pid():
     report = leak_beside([])
-    dump = a_process(counts=goroutine_counts(argument_values=report.session_verdicts[0].leases))
+    leases = frozenset(report.session_verdicts[0].leases)
+    dump = a_process(counts=goroutine_counts(argument_values=leases))
 
     assert "lockdoctor scan /my-lock/ --local" in commands(replace(report, processes=(dump,)))
 

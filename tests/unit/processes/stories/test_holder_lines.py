@@ -62,6 +62,11 @@ def with_evidence(*evidence, report=REPORT):
     return replace(report, lock_groups=(lock,))
 
 
+def gained(*leases):
+    """Return the keyless leases, of which these were granted during the scan."""
+    return tuple(replace(it, is_gained=it.trace.lease_id in leases) for it in REPORT.sessions)
+
+
 def is_known(report):
     return is_holder_known(report.located_findings[0], report)
 
@@ -254,7 +259,7 @@ def test_fix_beside_other_locks_is_a_condition_unless_a_stack_confirms_it(creato
 def test_fix_for_a_session_leak_asks_for_a_restart_only_if_no_step_ends_it(kept, needs_restart):
     leak = replace(LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=(*KEYLESS[:2],))
     (code,) = with_code_lists(with_evidence(leaking_code())).lock_code.values()
-    report = a_report(sessions=REPORT.sessions, session_verdicts=(leak,))
+    report = a_report(sessions=gained(*KEYLESS), session_verdicts=(leak,))
     report = replace(with_local(process(3, *KEYLESS[:kept]), report=report), session_code=code)
 
     assert ("restart" in dict(lines(report))["Fix"]) is needs_restart
@@ -297,12 +302,14 @@ def test_hostile_names_are_escaped_and_never_become_a_command():
     assert all(text.isprintable() for _, text in lines(report) + lines(named))
 
 
-def test_process_with_few_other_keyless_leases_is_not_the_holder_of_a_session_leak():
+@pytest.mark.parametrize(("gained_count", "label"), [(2, "Candidates"), (3, "Holder")])
+def test_only_a_process_that_gained_three_is_the_holder_of_a_session_leak(gained_count, label):
     leak = replace(
         LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=tuple(KEYLESS[:2])
     )
-    report = a_report(sessions=REPORT.sessions, session_verdicts=(leak,))
+    report = a_report(sessions=gained(*KEYLESS[:gained_count]), session_verdicts=(leak,))
 
+    searched = with_local(process(3, *KEYLESS[:4]), report=report)
+
+    assert (lines(searched)[0][0], is_known(searched)) == (label, label == "Holder")
     assert not is_known(with_local(process(3, *KEYLESS[2:4]), report=report))
-    assert is_known(with_local(process(3, *KEYLESS[2:5]), report=report))
-    assert is_known(with_local(process(3, *KEYLESS[:2]), report=report))
