@@ -75,14 +75,14 @@ def print_change(file: ConfigFile, tables: Sequence[Family], comments: Sequence[
 
 def write_change(
     file: ConfigFile, tables: Sequence[Family], comments: Sequence[str], dialog: Dialog | None
-) -> str:
-    """Show a change and its effects, write it unless a dialog says no, and return the outcome."""
+) -> str | None:
+    """Show a change and its effects, write it, and return the outcome; None if a dialog says no."""
     try:
         content = file.compose(tables, comments)
         if lines := list(_describe_change(file, tables)):
             show(sys.stdout, *lines)
         if dialog and not _ask_to_write(file, content, tables, dialog):
-            return describe_unsaved(tables)
+            return None
         file.write(content)
     except FileRefusedError, OutputError:
         print_change(file, tables, ())  # so that the answers are not lost

@@ -25,6 +25,7 @@ from lockdoctor.commands.init.plan import (
     plan_setup,
 )
 from lockdoctor.commands.init.questions import Interview, ask_about_login
+from lockdoctor.commands.init.saved_limits import record_saved_limits
 from lockdoctor.commands.init.scope import covers
 from lockdoctor.commands.init.screen import Dialog, render_families, show, show_steps
 from lockdoctor.commands.init.survey import Survey, build_survey, read_locks
@@ -35,7 +36,7 @@ from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.formatting import count, safe
-from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
+from lockdoctor.core.locks.policy import ConfigTable, Limits
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import count_leased_keys
 from lockdoctor.errors import AccessDeniedError, ClusterError, FileRefusedError
@@ -105,7 +106,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
         interview = Interview(dialog, Draft(survey, file), partial(read_locks, run.settings))
         tables = interview.ask_for_tables()
     if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
-        show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
+        show(out, "", _update(run, survey, file, tables, dialog))
         show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")
     else:
         _set_up(run, survey, file, tables, out, dialog)
@@ -154,8 +155,7 @@ def _set_up(
     asks = setup.prompts or any(coverage.is_warning_pattern(f.new_table) for f in declared)
     added = _offer_prefixes(run, survey, offered, out, dialog if asks else None)
     file = replace(file, added_prefixes=tuple(added))
-    outcome = _update(file, survey.families, tables, survey.policy, dialog, writes=setup.writes)
-    show(out, "", outcome)
+    show(out, "", _update(run, survey, file, tables, dialog))
 
     may_have_changed = (setup.writes or setup.is_terminal) and file.path.is_file()
     config = read_config(file.path) if may_have_changed else run.whole_config
@@ -289,18 +289,17 @@ def _offer_prefixes(
 
 
 def _update(
+    run: Run[InitFlags],
+    survey: Survey,
     file: ConfigFile,
-    families: list[Family],
     tables: list[Family],
-    policy: Policy,
     dialog: Dialog | None,
-    *,
-    writes: bool,
 ) -> str:
     """Write or print the tables, and any unasked questions as comments. Return the outcome."""
+    families, writes = survey.families, run.flags.write
     comments, hint = [], ""
     if not dialog and (doubts := sum(bool(family.doubt) for family in families)):
-        comments = changes.comment_out_doubts(families, file, policy)
+        comments = changes.comment_out_doubts(families, file, survey.policy)
         hint = f" On a terminal, init asks about {count(doubts, 'family', 'families')}."
     if dialog and dialog.has_ended:  # even with --write: the answers so far may be incomplete
         return changes.describe_unsaved(tables)
@@ -308,7 +307,10 @@ def _update(
         return f"Nothing to add to {file.name}.{hint}"
     if not (writes or dialog):
         return changes.print_change(file, tables, comments) + hint
-    return changes.write_change(file, tables, comments, None if writes else dialog) + hint
+    if not (outcome := changes.write_change(file, tables, comments, None if writes else dialog)):
+        return changes.describe_unsaved(tables)
+    record_saved_limits(run.history, survey.report.cluster.cluster_id, tables)
+    return outcome + hint
 
 
 def _choose_line_limits(

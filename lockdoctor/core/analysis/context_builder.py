@@ -28,9 +28,10 @@ from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.grouping import QueueId, queue_of
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, NoSampleReason, is_quarantine_lease
-from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, Recipe, Renewal
+from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, LockKey, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.hold_lengths import family_of
+from lockdoctor.core.model.notifications import SavedLimit
 from lockdoctor.core.rules.lock_context import (
     DanglingKey,
     HistoryContext,
@@ -147,8 +148,15 @@ class LockContextBuilder:
             # `revoke` reads more about the holder of a finding, so there the hold stays one.
             has_named_limit=not policy.longer_limit_wins
             and policy.settings_for(lock.name).has_named_limit,
+            is_limit_saved_in_hold=self._is_limit_saved_in_hold(lock.holder, thresholds.max_hold_s),
             short_holds=short_holds,
         )
+
+    def _is_limit_saved_in_hold(self, holder: LockKey | None, max_hold_s: float | None) -> bool:
+        if holder is None or max_hold_s is None:
+            return False
+        saved = SavedLimit(holder.hold, holder.lease_id, max_hold_s)
+        return saved in self.data.prior_runs.saved_limits
 
     def _build_lease_context(self, lock: Lock, thresholds: Thresholds) -> LeaseContext:
         """Gather what the samples show about the holder's lease, or why there are none."""

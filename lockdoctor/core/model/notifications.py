@@ -157,6 +157,20 @@ def confirmed_revokes_scope(cluster_id: int) -> str:
     return f"revokes {cluster_id:x}"
 
 
+class SavedLimit(Struct, frozen=True):
+    """A `max_hold` that `init` saved for a lock by name, and the hold that it was saved during."""
+
+    hold: Hold
+    lease_id: int
+    """Tells this hold from one with the same key and revision on a cluster with the same ID."""
+    max_hold_s: float
+
+
+def saved_limits_scope(cluster_id: int) -> str:
+    """Return the scope of the record that lists the limits that `init` saved for a cluster."""
+    return f"limits {cluster_id:x}"
+
+
 class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The notification state of one job for one destination."""
 
@@ -181,6 +195,8 @@ class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
     confirmed_revokes: tuple[ConfirmedRevoke, ...] = ()
     """The latest ones, oldest first. Set only in the record at `confirmed_revokes_scope`."""
+    saved_limits: tuple[SavedLimit, ...] = ()
+    """The latest ones, oldest first. Set only in the record at `saved_limits_scope`."""
 
 
 type UpdateAlertRecord = Callable[[AlertRecord | None], AlertRecord]

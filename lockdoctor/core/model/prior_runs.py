@@ -20,6 +20,7 @@ from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import Hold, LockId, LockKey
 from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.model.notifications import SavedLimit
 from lockdoctor.core.model.recent_runs import NO_FOLLOW_UP, FollowUp, RecentRun, SeenHolder
 from lockdoctor.core.model.verdict import VerdictKind
 
@@ -246,6 +247,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """For each hold that the last comparable run escalated, its `LockReport.critical_for`."""
     once_leased: frozenset[Hold] = frozenset()
     """The current keys that have no lease, although a run saw a key of that name with a lease."""
+    saved_limits: frozenset[SavedLimit] = frozenset()
+    """The limits that `init` saved during a hold. Some of those holds may have ended since."""
     force_released_at: Mapping[LockId, float] = {}
     """When lockdoctor last force-released each lock, as a Unix timestamp."""
     ownerships: tuple[OwnershipPeriod, ...] = ()

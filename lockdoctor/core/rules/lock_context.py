@@ -195,6 +195,8 @@ class LockContext(NamedTuple):
     """Whether the limit was set for this specific lock, rather than for a whole prefix."""
     has_named_limit: bool = False
     """Whether the limit is the `max_hold` of a [[lock]] with the lock's exact name."""
+    is_limit_saved_in_hold: bool = False
+    """Whether `init` saved that limit during this very hold, which declares the hold a job."""
     short_holds: ShortHolds | None = None
     """The short holds of this lock or of similar keys; None if there are none."""
 
@@ -211,7 +213,10 @@ class LockContext(NamedTuple):
     @property
     def warns_early(self) -> bool:
         """Whether a hold in doubt is a finding now, rather than when `check` would warn."""
-        return not (self.thresholds.is_alerting or self.is_running_job)
+        # A first scan sees a leak of any age as "held 12s+ of its 90s". So a declared limit excuses
+        # a hold only if its start is known, or if the limit was set for this very hold.
+        is_excused = self.is_running_job and (self.is_within_limit or self.is_limit_saved_in_hold)
+        return not (self.thresholds.is_alerting or is_excused)
 
     @property
     def is_blocking(self) -> bool:

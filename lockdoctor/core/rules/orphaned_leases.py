@@ -95,7 +95,7 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
 
     The verdict is the same in every command; only its severity differs. A user who runs `scan`
     wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
-    jobs in progress. So does `scan` for a job that a [[lock]] declares by name.
+    jobs in progress. So does `scan` for a hold during which `init` saved the lock's limit.
 
     If a limit is configured, there are two cases:
 

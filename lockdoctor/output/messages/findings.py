@@ -32,7 +32,6 @@ from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     and_more,
-    at_most,
     brief_name,
     count,
     duration,
@@ -370,8 +369,7 @@ def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report
     if lock.max_hold_s is not None and lock.held_s >= lock.max_hold_s:
         yield f"It is older than its limit of {duration(lock.max_hold_s)}."
     elif lock.max_hold_s is not None:
-        left = at_most(max(0.0, lock.max_hold_s - lock.held_s))
-        yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
+        yield f"It may already be older than its limit of {duration(lock.max_hold_s)}."
     elif lock.slow_expiry:  # no keepalives, so it is not an orphaned lease
         if not (lock.has_own_proof or lock.has_holder_exited):
             yield "It may be a long job."

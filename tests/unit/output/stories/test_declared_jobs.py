@@ -1,11 +1,11 @@
-"""A job that blocks others stops warning once a [[lock]] declares it by name."""
+"""A declared job that blocks others stops warning only with evidence about this very hold."""
 
 import re
 from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import revoke_steps
+from tests.support.commands.incident import revoke_steps, unwrapped
 
 JOB = "/jobs/rebuild"
 BY_NAME = f'[[lock]]\nname = "{JOB}"\nmax_hold = "1h"\n'
@@ -13,12 +13,18 @@ BY_NAME = f'[[lock]]\nname = "{JOB}"\nmax_hold = "1h"\n'
 
 @pytest.fixture(autouse=True)
 def blocking_job(incident):
-    incident.lock(JOB)
-    incident.lock(JOB)
+    """Return the sessions of the holder and its waiter."""
+    return incident.lock(JOB), incident.lock(JOB)
 
 
-def scan(incident, config, command="scan /jobs/"):
-    Path("jobs.toml").write_text(config)
+def declare(incident, flags="--max-hold 1h --write", typed=None):
+    Path("jobs.toml").write_text("")
+    return incident.run(f"init {JOB} --config jobs.toml {flags}", typed)
+
+
+def scan(incident, config=None, command="scan /jobs/"):
+    if config is not None:
+        Path("jobs.toml").write_text(config)
     return incident.run(f"{command} --config jobs.toml")
 
 
@@ -28,6 +34,8 @@ def has_row(screen):
 
 @pytest.mark.parametrize("command", ["scan /jobs/", "scan --all-keys", "scan /jobs/ --max-hold 5s"])
 def test_job_within_its_limit_keeps_its_row_under_a_note(incident, command):
+    declare(incident)
+
     screen = scan(incident, BY_NAME, command)
 
     assert incident.status == 0
@@ -36,7 +44,95 @@ def test_job_within_its_limit_keeps_its_row_under_a_note(incident, command):
     assert revoke_steps(screen) == []
 
 
+@pytest.mark.parametrize("command", ["scan /jobs/", f"show {JOB}"])
+@pytest.mark.parametrize("flags", ["", "--no-history"])
+def test_hold_of_unknown_age_warns_that_it_may_be_older(incident, command, flags):
+    for _ in range(2):  # the first scan is no evidence for the second
+        screen = scan(incident, BY_NAME, f"{command} {flags}")
+
+        assert incident.status == 1
+        assert "may already be older than its limit of 1h" in unwrapped(screen)
+        assert "declared job" not in screen
+
+
+@pytest.mark.parametrize(("since_last_run_s", "status"), [(300, 0), (7200, 1)])
+def test_earlier_run_excuses_a_hold_only_if_it_ended_within_the_limit(
+    incident, since_last_run_s, status
+):
+    config = BY_NAME.replace(JOB, "/batch/export")
+    scan(incident, config, "check /batch/")
+    incident.cluster.clock.advance(since_last_run_s)
+    incident.lock("/batch/export"), incident.lock("/batch/export")
+
+    scan(incident, config, "scan /batch/")
+
+    assert incident.status == status
+
+
+def test_check_does_not_warn_before_the_limit(incident):
+    for _ in range(3):
+        scan(incident, BY_NAME, "check /jobs/")
+        incident.cluster.clock.advance(900)
+
+    assert incident.status == 0
+
+
+@pytest.mark.parametrize("command", ["scan /jobs/", f"show {JOB}"])
+@pytest.mark.parametrize(("answer", "status"), [("y", 0), ("n", 1)])
+def test_limit_that_was_typed_excuses_the_hold_only_if_init_saved_it(
+    incident, command, answer, status
+):
+    declare(incident, "", typed=f"j\n1h\ny\n{answer}\n")
+
+    scan(incident, BY_NAME, command)
+
+    assert incident.status == status
+
+
+def test_limit_that_init_only_printed_excuses_nothing(incident):
+    declare(incident, "--max-hold 1h")
+
+    scan(incident, BY_NAME)
+
+    assert incident.status == 1
+
+
+def test_limit_that_was_edited_after_init_excuses_nothing(incident):
+    declare(incident)
+
+    scan(incident, BY_NAME.replace("1h", "30m"))
+
+    assert incident.status == 1
+
+
+def test_saved_limit_does_not_excuse_a_later_hold_of_the_same_session(incident, blocking_job):
+    declare(incident)
+    for session in blocking_job:
+        incident.unlock(JOB, session)
+    for session in blocking_job:
+        incident.lock(JOB, session)
+    incident.cluster.clock.advance(7200)
+
+    scan(incident)
+
+    assert incident.status == 1
+
+
+def test_saved_limit_outlasts_other_runs_and_the_next_declaration(incident):
+    incident.lock("/jobs/b"), incident.lock("/jobs/b")
+    declare(incident)
+    incident.run("init /jobs/b --config jobs.toml --max-hold 2h --write")
+    for _ in range(3):
+        incident.cluster.clock.advance(900)
+        scan(incident, command="check /jobs/")
+
+    screen = scan(incident)
+
+    assert (incident.status, screen.count("is a declared job")) == (0, 2)
+
+
 def test_job_keeps_its_row_beside_several_findings(incident):
+    declare(incident)
     incident.lock("/jobs/a")
     incident.lock("/jobs/b")
 
@@ -61,13 +157,15 @@ def test_job_keeps_its_row_beside_several_findings(incident):
     ids=["flag", "prefix", "pattern", "critical_hold", "flag that wins", "max_wait"],
 )
 def test_any_other_limit_still_warns(incident, config, command):
+    declare(incident)
+
     scan(incident, config, command)
 
     assert incident.status == 1
 
 
 def test_job_over_its_limit_is_leaked(incident):
-    scan(incident, BY_NAME)
+    declare(incident)
     incident.cluster.clock.advance(3600)
 
     screen = scan(incident, BY_NAME)
@@ -91,6 +189,7 @@ def test_job_without_keepalives_is_also_declared_only_by_name(incident, table, s
     incident.lock("/batch/export")
     target = "/batch/export" if table == "name" else "/batch/*"
     incident.cluster.clock.advance(120)
+    incident.run("init /batch/export --max-hold 1h --write")
 
     screen = scan(incident, f'[[lock]]\n{table} = "{target}"\nmax_hold = "1h"\n', "scan /batch/")
 

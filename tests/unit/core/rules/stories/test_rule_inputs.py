@@ -20,6 +20,7 @@ SAFE_FIELDS = {
     # In the grouping keys, and fixed for as long as the key and the settings are.
     *("recipe", "layout", "kind", "basis", "has_fixed_kind", "has_queue", "queue_is_whole"),
     *("seniority", "thresholds", "limit_source", "has_named_limit"),
+    "is_limit_saved_in_hold",  # matters only for a lock that has blocked others
     "unconfirmed",  # in the grouping keys
     # The same for a whole run.
     *("was_cut_short", "unconfirmed_s", "is_densely_sampled"),
