@@ -229,4 +229,4 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
     elif family.suspect and not family.doubt:
         yield f"The current hold ({format_hold_time(family.held_s)}) is within the limit."
     if family.deadlocked:
-        yield "The deadlock is not reported while each hold in it is within its own [[lock]] limit."
+        yield "Checks do not report the deadlock while each hold is within its own [[lock]] limit."

@@ -47,11 +47,17 @@ from lockdoctor.core.report.findings import (
     expand_locks,
     rank_lock,
 )
-from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unapplied_kinds
+from lockdoctor.core.report.notes import (
+    CycleNote,
+    RetryCycleNote,
+    find_shared_names,
+    find_unapplied_kinds,
+)
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import (
     analyze_waits,
     note_awaited_readers,
+    note_retrying_jobs,
     unify_foreign_holder_verdicts,
 )
 from lockdoctor.core.rules.program_facts import add_program_facts, find_locks_that_leak_sessions
@@ -67,7 +73,7 @@ class _LockAnalysis(NamedTuple):
     blocking: list[BlockedLock]
     session_waits: SessionWaits
     blocked_holds: dict[Hold, BlockedHold]
-    notes: list[CycleNote]
+    notes: list[CycleNote | RetryCycleNote]
     group_verdicts: list[Verdict]
     ownerships: tuple[OwnershipPeriod, ...]
     losses: list[PriorFinding]
@@ -123,7 +129,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
         blocking=waits.blocking,
         session_waits=waits.session_waits,
         blocked_holds=blocked_holds,
-        notes=waits.notes,
+        notes=[*waits.notes, *note_retrying_jobs(waits, data.policy)],
         group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
         ownerships=periods,
         losses=losses,

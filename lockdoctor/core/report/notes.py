@@ -41,6 +41,12 @@ class CycleNote(Struct, frozen=True):
     """
 
 
+class RetryCycleNote(Struct, frozen=True):
+    """A declared job is in a cycle of waits that time out, which gets no verdict."""
+
+    locks: tuple[bytes, ...]
+
+
 class UnmatchedTable(Struct, frozen=True):
     """A [[lock]] in lockdoctor.toml that matches no scanned lock, and looks like a mistake."""
 
@@ -188,6 +194,7 @@ def suggest_prefixes(prefix: bytes) -> tuple[bytes, ...]:
 type Note = (
     AcceptanceWithoutEffect
     | CycleNote
+    | RetryCycleNote
     | EarlierKey
     | EmptyPrefix
     | HistoryNotPruned

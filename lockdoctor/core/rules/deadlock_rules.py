@@ -33,7 +33,7 @@ from lockdoctor.core.model.verdict import (
 from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.report.duplicate_candidates import mark_repeated_value
 from lockdoctor.core.report.findings import CyclePart, LockReport, SessionWaits
-from lockdoctor.core.report.notes import CycleNote
+from lockdoctor.core.report.notes import CycleNote, RetryCycleNote
 from lockdoctor.core.rules.holder_waits import Blockers, TimedQueue, Waits
 from lockdoctor.core.rules.wait_graph import (
     Cycle,
@@ -151,6 +151,25 @@ def analyze_waits(
     return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers(), session_waits)
 
 
+def note_retrying_jobs(waits: WaitAnalysis, policy: Policy) -> Iterator[RetryCycleNote]:
+    """Note each cycle of retries with a declared job, which may have no finding to show it."""
+    cycles = waits.session_waits.retry_cycles
+    waiting = (report for report in waits.reports if cycles and report.is_wait_mutual)
+    jobs = {report.lock.name for report in waiting if _is_within_own_limit(report, policy)}
+    return (RetryCycleNote(tuple(names)) for names in cycles if jobs.intersection(names))
+
+
+def _is_within_own_limit(report: LockReport, policy: Policy) -> bool:
+    """
+    Return whether a hold has a limit from a [[lock]] table, and is not proven to exceed it.
+
+    A limit from a flag or a [[prefix]] does not count. It applies to many locks, so it says nothing
+    about how long this particular job runs.
+    """
+    limits_s = (policy.settings_for(report.lock.name).declared_limit_s, report.max_hold_s)
+    return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
+
+
 def _add_attempts(
     report: LockReport, tried: Mapping[LeaseId, HolderWaits], mutual: Collection[LeaseId]
 ) -> LockReport:
@@ -208,19 +227,24 @@ class _WaitAnalyzer:
         """
         Return the deadlock of each deadlocked lock, and notes on cycles that are not deadlocks.
 
-        If every hold in a cycle is still within the limit of its own [[lock]] table, the cycle gets
-        a note instead of a verdict, because those jobs may still finish.
+        If every hold in a cycle is still within the limit of its own [[lock]] table, those jobs may
+        still finish. The cycle is then only a warning, or a note if the run alerts or writes.
         """
         cycles = find_standing_cycles(self.contended, self.waits.has_lasted)
         deadlocks, excused = {}, []
+        # `longer_limit_wins` marks `revoke`, whose write policy judges each job by its own verdict.
+        only_notes_jobs = self.policy.is_alerting or self.policy.longer_limit_wins
         for cycle in self._drop_expiring(cycles):
             locks = cycle.locks
             # Limits never excuse a cycle with one edge: a job that waits for itself cannot finish.
-            if len(cycle.edges) > 1 and all(map(self._is_within_own_limit, locks)):
+            may_finish = len(cycle.edges) > 1 and all(map(self._is_within_own_limit, locks))
+            if may_finish and only_notes_jobs:
                 excused.append(CycleNote(_name_locks(cycle), is_excused=True))
                 continue
             blocked = _describe_blocked(self.tree, locks)
             verdict = self._build_verdict(cycle, self._pick_subject(cycle, locks), blocked)
+            if may_finish:
+                verdict = replace(verdict, severity=Severity.WARNING)
             parts = self._describe_parts(locks) if len(cycle.edges) > 1 else {}
             deadlocks.update({lock: _Deadlock(verdict, parts.get(lock)) for lock in locks})
         return deadlocks, excused[:MAX_CYCLE_NOTES]
@@ -257,15 +281,7 @@ class _WaitAnalyzer:
         return (cycle for cycle in cycles if not any(map(self._is_expiring, cycle.edges)))
 
     def _is_within_own_limit(self, lock: LockId) -> bool:
-        """
-        Return whether a hold has a limit from a [[lock]] table, and is not proven to exceed it.
-
-        A limit from a flag or a [[prefix]] does not count. It applies to many locks, so it says
-        nothing about how long this particular job runs.
-        """
-        report = self.reports[lock]
-        limits_s = (self.policy.settings_for(lock.name).declared_limit_s, report.max_hold_s)
-        return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
+        return _is_within_own_limit(self.reports[lock], self.policy)
 
     def _pick_subject(self, cycle: Cycle, locks: Iterable[LockId]) -> Lock:
         """

@@ -73,8 +73,10 @@ def _look_again(findings: Iterable[Finding], report: Report) -> Iterator[Step | 
             yield scan_at_limit(finding, report)
 
 
-def _declare(locks: Sequence[LockReport], report: Report) -> Step:
-    """Return the `init` step for the jobs and leaders in a cycle."""
+def _declare(locks: Sequence[LockReport], report: Report) -> Step | None:
+    """Return the `init` step for the jobs and leaders in a cycle; None if all are declared."""
+    if all(lock.cycle and lock.cycle.is_within_own_limit for lock in locks):
+        return None
     # Only a scan of all its locks sees a cycle. `show` also scans the sessions' registrations,
     # which `init` must not ask about.
     cycles = {lock.cycle.first_lock: lock.cycle for lock in locks if lock.cycle}

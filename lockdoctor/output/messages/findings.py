@@ -196,6 +196,8 @@ def _cycle_headline(lock: LockReport, part: CyclePart, reason: str, report: Repo
     """Name a cycle's locks, but only count its jobs that are within their limits."""
     others = (it for it in report.cycles.get(part.first_lock, ()) if it.lock.id != lock.lock.id)
     jobs = {it.lock.name for it in others if it.cycle and it.cycle.is_within_own_limit}
+    if part.is_within_own_limit:  # the finding is on such a job only if the cycle has no other lock
+        jobs.clear()
     names = [name for name in part.locks if name not in jobs]
     if jobs:
         subject = "they are" if names[1:] else "it is"

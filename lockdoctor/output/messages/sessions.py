@@ -7,6 +7,7 @@ from lockdoctor.core.formatting import and_more, display_name, lock_title
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.report.findings import expand_locks
+from lockdoctor.core.report.notes import RetryCycleNote
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import name_cycle
 from lockdoctor.output.rows import MAX_ROWS
@@ -62,6 +63,7 @@ def _shorten(names: list[str]) -> list[str]:
 def describe_retry_cycles(report: Report) -> list[str]:
     """Name the locks of each cycle of waits that time out, and say once how to judge one."""
     flagged = {lock.lock.name for lock in report.flagged_locks}
+    flagged.difference_update(*(it.locks for it in report.notes if isinstance(it, RetryCycleNote)))
     cycles = [it for it in report.session_waits.retry_cycles if flagged.intersection(it)]
     lines = [
         f"{name_cycle(names)}: each session has queued for"

@@ -441,6 +441,17 @@ def _cycle_note(claim: Claim) -> bool | None:
     return any(map(is_cycle, claim.moments))
 
 
+@holds(notes.RetryCycleNote)
+def _retry_cycle_note(claim: Claim) -> bool | None:
+    """Return whether the holder of each of the locks has queued behind another one's holder."""
+    names = claim.said.locks
+    holders = [life for name in names for life in claim.truth.queue_at(name, claim.at)[:1]]
+    if len(holders) < len(names):
+        return None  # a lock was released as the run ended
+    leases = (holder.lease_at(claim.at) for holder in holders)
+    return all(any(_list_attempts(claim, name, lease) for name in names) for lease in leases)
+
+
 @holds(notes.UnleasedLockNames)
 def _unleased_lock_names(claim: Claim) -> bool | None:
     """Return whether the key that the note names was without a lease during the run."""

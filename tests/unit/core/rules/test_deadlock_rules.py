@@ -188,10 +188,15 @@ JOB_A, JOB_B = a_table(b"/l/a", max_hold_s=46.0), a_table(b"/l/b", max_hold_s=46
 def test_cycle_is_excused_only_while_each_hold_is_within_its_own_limit(
     policy: Policy, *, is_excused: bool
 ) -> None:
-    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
+    queues = a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)
+    scan = a_run(*queues, policy=policy)
 
-    assert (VerdictKind.DEADLOCK in {finding.kind for finding in report.findings}) != is_excused
-    assert (CycleNote((b"/l/a", b"/l/b"), is_excused=True) in report.notes) == is_excused
+    (deadlock,) = (finding for finding in scan.findings if finding.kind is VerdictKind.DEADLOCK)
+    assert deadlock.severity is (Severity.WARNING if is_excused else Severity.CRITICAL)
+    for other in replace(policy, is_alerting=True), replace(policy, longer_limit_wins=True):
+        report = a_run(*queues, policy=other)
+        assert (VerdictKind.DEADLOCK in {finding.kind for finding in report.findings}) != is_excused
+        assert (CycleNote((b"/l/a", b"/l/b"), is_excused=True) in report.notes) == is_excused
 
 
 def test_no_limit_excuses_a_session_that_waits_for_itself() -> None:
