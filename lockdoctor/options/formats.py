@@ -1,10 +1,9 @@
 """The --format option that most commands share."""
 
 import enum
-from dataclasses import dataclass
 from typing import ClassVar
 
-from lockdoctor.options.parsers import RUN_HEADING, choices, option
+from lockdoctor.options.parsers import RUN_HEADING, choices, option, option_group
 
 
 class OutputFormat(enum.StrEnum):
@@ -15,7 +14,7 @@ class OutputFormat(enum.StrEnum):
     CSV = "csv"
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class FormatFlags:
     """The --format option: table or JSON."""
 
@@ -28,7 +27,7 @@ class FormatFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ListFormatFlags(FormatFlags):
     """The --format option of commands that print a list: table, JSON or CSV."""
 

@@ -1,10 +1,10 @@
 """Declare options as dataclass fields, parse their values, and suggest fixes for typos."""
 
-import difflib
 import enum
 from collections.abc import Iterable
-from dataclasses import MISSING, field
-from typing import Any
+from dataclasses import MISSING, dataclass, field, fields
+from typing import Any, dataclass_transform
+lazy import difflib
 
 import typer
 
@@ -14,9 +14,35 @@ CONNECTION_HEADING = "Connection"
 """The help heading of the connection options."""
 
 
-def option(
-    usage: str, help_text: str, default: Any = None, *, secret: bool = False, **settings: Any
-) -> Any:
+@dataclass_transform(frozen_default=True, kw_only_default=True)
+def option_group[Group](group: type[Group]) -> type[Group]:
+    """
+    Make a class a dataclass of options, without generating any method for it.
+
+    Compiling those for every group would take 6% of a check's CPU time. So all groups share their
+    methods, only mypy rejects an assignment, and the repr shows no value, which may be a secret.
+    """
+    for name, method in {"__init__": _set_options, "__eq__": _has_same_options}.items():
+        setattr(group, name, method)
+    return dataclass(group, init=False, repr=False, eq=False)
+
+
+def _set_options(group: Any, /, **values: Any) -> None:
+    for declared in fields(group):
+        factory = declared.default_factory
+        default = declared.default if factory is MISSING else factory()
+        if (value := values.pop(declared.name, default)) is MISSING:
+            raise TypeError(f"{type(group).__name__} needs a value for {declared.name}")
+        setattr(group, declared.name, value)
+    if values:
+        raise TypeError(f"{type(group).__name__} has no option {', '.join(values)}")
+
+
+def _has_same_options(group: object, other: object) -> bool:
+    return type(group) is type(other) and vars(group) == vars(other)
+
+
+def option(usage: str, help_text: str, default: Any = None, **settings: Any) -> Any:
     """
     Return a dataclass field that declares a command-line option.
 
@@ -26,7 +52,6 @@ def option(
         usage: The flags and metavar as the help shows them, such as `-w --warning METRIC=RANGE`.
         help_text: One line of help.
         default: The value if the option is omitted.
-        secret: Whether to hide the value from the dataclass's repr.
         settings: Further arguments for typer.Option.
     """
     words = usage.split()
@@ -37,7 +62,7 @@ def option(
         show_default=False,
         **settings,
     )
-    return _field(parameter, default, secret=secret)
+    return _field(parameter, default)
 
 
 def argument(metavar: str, help_text: str, default: Any = MISSING, **settings: Any) -> Any:
@@ -46,11 +71,11 @@ def argument(metavar: str, help_text: str, default: Any = MISSING, **settings: A
     return _field(parameter, default)
 
 
-def _field(parameter: Any, default: Any, *, secret: bool = False) -> Any:
+def _field(parameter: Any, default: Any) -> Any:
     metadata = {"typer": parameter}
     if isinstance(default, list):
-        return field(default_factory=default.copy, repr=not secret, metadata=metadata)
-    return field(default=default, repr=not secret, metadata=metadata)
+        return field(default_factory=default.copy, metadata=metadata)
+    return field(default=default, metadata=metadata)
 
 
 def choices(*members: enum.Enum | str) -> dict[str, Any]:

@@ -1,6 +1,5 @@
 """Flags for sampling, output, history and journal, and the full option sets of scan and list."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -8,7 +7,7 @@ from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.files.history_location import parse_history_location
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags
-from lockdoctor.options.parsers import RUN_HEADING, duration, option, positive_int
+from lockdoctor.options.parsers import RUN_HEADING, duration, option, option_group, positive_int
 from lockdoctor.options.sources import (
     SOURCES_HEADING,
     AddressFlags,
@@ -27,7 +26,7 @@ SOURCES_BRIEF = {
 """The one-line summary of the process flags in the help of scan and show."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class SamplingFlags(FormatFlags):
     """How long to sample leases, and whether to show progress meanwhile."""
 
@@ -42,7 +41,7 @@ class SamplingFlags(FormatFlags):
         return DEFAULT_WINDOW_S if self.window is None else self.window
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class RunFlags(SamplingFlags):
     """The sampling window, and a timeout for the whole run."""
 
@@ -51,7 +50,7 @@ class RunFlags(SamplingFlags):
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class TableFlags:
     """Which rows the table lists."""
 
@@ -60,7 +59,7 @@ class TableFlags:
     leases: bool = option("--leases", "List leases, keyless ones included.", False)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class DetailFlags:
     """How much evidence a report shows, and its HTML copy."""
 
@@ -69,7 +68,7 @@ class DetailFlags:
     html: Path | None = option("--html FILE", "Also write the report as an HTML page.")
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class LookupFlags:
     """Which leases to sample, and how fast."""
 
@@ -83,7 +82,7 @@ class LookupFlags:
     no_sessions: bool = option("--no-sessions", "Skip keyless leases (leaked sessions).", False)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class HistoryFlags:
     """The history file, and whether to use it."""
 
@@ -96,7 +95,7 @@ class HistoryFlags:
     no_history: bool = option("--no-history", "Do not read or write the history.", False)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class HistorySourceFlags:
     """The --history option of commands that work on the history itself."""
 
@@ -109,7 +108,7 @@ class HistorySourceFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class JournalFlags:
     """The journal of writes to etcd."""
 
@@ -119,7 +118,7 @@ class JournalFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class SetupFlags(HistoryFlags, LimitFlags, ConnectionFlags):
     """
     The flags of every command that scans, from which `scan/prepare` sets up its run.
@@ -128,14 +127,14 @@ class SetupFlags(HistoryFlags, LimitFlags, ConnectionFlags):
     """
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class LockFlags(
     SetupFlags, PositionalPrefixFlags, LookupFlags, HistoryFlags, LimitFlags, ConnectionFlags
 ):
     """The flags of every command that scans prefixes."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ListFlags(
     LockFlags,
     PositionalPrefixFlags,
@@ -149,7 +148,7 @@ class ListFlags(
     """The options of `list`."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ScanFlags(
     LockFlags,
     PositionalPrefixFlags,

@@ -1,16 +1,15 @@
 """The flags for sources other than etcd's API: processes, captures, logs and metrics."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.options.parsers import option, positive_int
+from lockdoctor.options.parsers import option, option_group, positive_int
 
 SOURCES_HEADING = "Finding the holder"
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class PidFlags:
     """Processes on this host whose memory is searched for the leases they keep alive."""
 
@@ -23,7 +22,7 @@ class PidFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class AddressFlags:
     """Captures and logs that contain the addresses of etcd's clients."""
 
@@ -36,13 +35,13 @@ class AddressFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class CodeFlags:
     """Goroutine dumps of etcd's clients, and their source code."""
 
     heading: ClassVar[str] = SOURCES_HEADING
     pprof: list[str] = option(
-        "--pprof [NAME=]URL", "pprof endpoint of a Go client; repeatable.", [], secret=True
+        "--pprof [NAME=]URL", "pprof endpoint of a Go client; repeatable.", []
     )
     pprof_file: list[Path] = option(
         "--pprof-file FILE", "Saved goroutine dump, or - for stdin; repeatable.", []
@@ -50,7 +49,7 @@ class CodeFlags:
     source: Path | None = option("--source DIR", "The client's source code, to find the line.")
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class MetricsFlags:
     """Where to read etcd's Prometheus metrics, if at all."""
 
@@ -59,7 +58,6 @@ class MetricsFlags:
         "--metrics URL",
         "Metrics URL of a member; repeatable (default: the endpoints).",
         [],
-        secret=True,
     )
     no_metrics: bool = option("--no-metrics", "Do not read etcd's metrics.", False)
 
@@ -72,7 +70,7 @@ class MetricsFlags:
         return not self.no_metrics
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ProcessFlags(PidFlags, CodeFlags, MetricsFlags, AddressFlags):
     """Every source other than etcd's API."""
 

@@ -1,12 +1,18 @@
 """The options of `check`."""
 
 import enum
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
-from lockdoctor.options.parsers import RUN_HEADING, choices, duration, option, positive_int
+from lockdoctor.options.parsers import (
+    RUN_HEADING,
+    choices,
+    duration,
+    option,
+    option_group,
+    positive_int,
+)
 from lockdoctor.options.run import HistoryFlags, JournalFlags, LockFlags, LookupFlags
 from lockdoctor.options.sources import AddressFlags, MetricsFlags
 
@@ -20,7 +26,7 @@ class CheckFormat(enum.StrEnum):
     TABLE = "table"
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ClustersFlags:
     """Whether to check every cluster of lockdoctor.toml."""
 
@@ -33,7 +39,7 @@ class ClustersFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class StatusFlags:
     """The thresholds that affect the status, and the check's timeout."""
 
@@ -56,7 +62,7 @@ class StatusFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ReportFlags:
     """The formats and destinations of the result, including notifications."""
 
@@ -75,7 +81,7 @@ class ReportFlags:
         "--label NAME=VALUE", "Add a label to every Prometheus metric; repeatable.", []
     )
     ping_url: str | None = option(
-        "--ping-url URL", "Ping a service like healthchecks.io at start and end.", secret=True
+        "--ping-url URL", "Ping a service like healthchecks.io at start and end."
     )
     changes: bool = option(
         "--changes", "Print only what appeared, escalated or resolved; for cron.", False
@@ -85,7 +91,6 @@ class ReportFlags:
         "--notify URL",
         "Notify when a finding appears, escalates or resolves; repeatable. [LOCKDOCTOR_NOTIFY]",
         [],
-        secret=True,
     )
     notify_unknown: bool = option(
         "--notify-unknown", "Also notify when a cluster cannot be scanned.", False
@@ -93,7 +98,7 @@ class ReportFlags:
     notify_test: bool = option("--notify-test", "Send a test notification and exit.", False)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class TreatFlags:
     """Whether to free leaked locks."""
 
@@ -101,14 +106,14 @@ class TreatFlags:
     treat: bool = option("--treat", "Release leaked locks where lockdoctor.toml allows it.", False)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ExpiryFlags(MetricsFlags):
     """The metrics flags. A check reads the number of expired leases from etcd's metrics."""
 
     heading: ClassVar[str] = RUN_HEADING
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class CheckFlags(
     LockFlags,
     PositionalPrefixFlags,

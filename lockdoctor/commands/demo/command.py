@@ -1,8 +1,6 @@
 """The `demo` command."""
 
-from dataclasses import dataclass
-
-from lockdoctor.options.parsers import option
+from lockdoctor.options.parsers import option, option_group
 lazy from lockdoctor.commands.demo.runner import run_demo  # loads grpc and rich
 
 EXAMPLES = """\b
@@ -16,7 +14,7 @@ no etcd found), 130 interrupted.
 """
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class DemoFlags:
     """Whether the demo's etcd stays up."""
 

@@ -2,12 +2,11 @@
 
 import os
 import sys
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from lockdoctor.options.formats import FormatFlags
-from lockdoctor.options.parsers import option
+from lockdoctor.options.parsers import option, option_group
 from lockdoctor.options.run import HistorySourceFlags
 from lockdoctor.runtime.exit_status import ExitStatus
 lazy from lockdoctor.commands.fleet.render import fleet_parts, fleet_sections  # loads rich
@@ -32,7 +31,7 @@ unusable or contains no checks.
 """
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class FleetFlags(FormatFlags):
     """The output options of `fleet`."""
 

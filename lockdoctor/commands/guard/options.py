@@ -1,16 +1,15 @@
 """The options of `guard`."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags
-from lockdoctor.options.parsers import argument, option
+from lockdoctor.options.parsers import argument, option, option_group
 from lockdoctor.options.run import SamplingFlags
 from lockdoctor.options.sources import CodeFlags
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class GuardFlags(PrefixFlags, SamplingFlags, CodeFlags, ConnectionFlags):
     """The command to run, and what counts as a leftover."""
 

@@ -1,13 +1,12 @@
 """The options of `history`."""
 
 import re
-from dataclasses import dataclass
 from typing import Any
 
 import typer
 
 from lockdoctor.files.history_location import parse_history_location
-from lockdoctor.options.parsers import argument, duration, option
+from lockdoctor.options.parsers import argument, duration, option, option_group
 
 _UNITS = {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9}
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([kMG]?B)", re.ASCII | re.IGNORECASE)
@@ -23,7 +22,7 @@ def parse_size(text: str) -> int:
     return int(float(number) * by_unit[unit.lower()])
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class CopyFlags:
     """The source and the target of a copy."""
 
@@ -33,14 +32,14 @@ class CopyFlags:
     target: Any = argument("TO", "A new file or an empty database.", parser=parse_history_location)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class SubjectFlags:
     """The lock or lease to show."""
 
     subject: str = argument("LOCK-OR-LEASE", "A lock name, a key, or a lease ID in hex.")
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class PruneFlags:
     """The age and size limits of `history prune`."""
 

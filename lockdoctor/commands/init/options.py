@@ -1,15 +1,14 @@
 """The options of `init`."""
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 from lockdoctor.commands.check.options import ExpiryFlags
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
-from lockdoctor.options.parsers import RUN_HEADING, duration, option
+from lockdoctor.options.parsers import RUN_HEADING, duration, option, option_group
 from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class WriteFlags:
     """Whether to change the config file, and how long to sample first."""
 
@@ -20,7 +19,7 @@ class WriteFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class InitFlags(
     LockFlags,
     PositionalPrefixFlags,

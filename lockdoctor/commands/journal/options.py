@@ -1,12 +1,18 @@
 """The options of `journal`."""
 
 import math
-from dataclasses import dataclass
 from typing import ClassVar
 
 import typer
 
-from lockdoctor.options.parsers import RUN_HEADING, argument, duration, option, positive_int
+from lockdoctor.options.parsers import (
+    RUN_HEADING,
+    argument,
+    duration,
+    option,
+    option_group,
+    positive_int,
+)
 
 MAX_TTL_S = 9_000_000_000
 """
@@ -26,7 +32,7 @@ def _parse_ttl(value: str | int) -> int:
     return math.ceil(seconds)
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ListFlags:
     """The flags of `journal list`."""
 
@@ -36,14 +42,14 @@ class ListFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class EntryFlags:
     """The argument that names the entry for `journal show` and `journal restore`."""
 
     entry: str = argument("ENTRY", "Entry ID, or a unique prefix of it.")
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class RestoreFlags:
     """The flags of `journal restore`."""
 

@@ -2,12 +2,11 @@
 
 import enum
 import sys
-from dataclasses import dataclass
 from pathlib import Path
 
 from lockdoctor.lint.baseline import apply_baseline
 from lockdoctor.lint.findings import Severity
-from lockdoctor.options.parsers import argument, choices, option
+from lockdoctor.options.parsers import argument, choices, option, option_group
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output, write_rendered
 lazy from lockdoctor.commands.lint import render  # slow to import
@@ -34,7 +33,7 @@ class LintFormat(enum.StrEnum):
     GITHUB = "github"
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class LintFlags:
     """The options of `lint`."""
 

@@ -1,9 +1,7 @@
 """The `explain` command."""
 
-from dataclasses import dataclass
-
 from lockdoctor.options.formats import FormatFlags
-from lockdoctor.options.parsers import argument
+from lockdoctor.options.parsers import argument, option_group
 lazy from lockdoctor.commands.manual.explain import run_explain  # loads rich
 lazy from lockdoctor.output.verdict_docs import (  # loads msgspec
     GLOSSARY_PATHS,
@@ -33,7 +31,7 @@ def _complete(incomplete: str) -> list[str]:
     return [name for name in names if name.startswith(incomplete)]
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ExplainFlags:
     """The word to explain."""
 

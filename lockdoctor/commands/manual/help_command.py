@@ -1,8 +1,6 @@
 """The `help` command."""
 
-from dataclasses import dataclass
-
-from lockdoctor.options.parsers import argument
+from lockdoctor.options.parsers import argument, option_group
 from lockdoctor.options.topics import complete_command_or_topic
 
 EXAMPLES = """\b
@@ -16,7 +14,7 @@ Exit status: 0 success, 2 bad usage.
 """
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class HelpFlags:
     """The command or the topic."""
 

@@ -1,10 +1,8 @@
 """The `man` command."""
 
-from dataclasses import dataclass
-
 import typer
 
-from lockdoctor.options.parsers import argument, option
+from lockdoctor.options.parsers import argument, option, option_group
 from lockdoctor.options.topics import complete_command_or_topic
 lazy from lockdoctor.commands.manual import man as man_pages  # loads every command
 
@@ -20,7 +18,7 @@ Exit status: 0 success, 2 bad usage, 3 a page could not be written or shown.
 """
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ManFlags:
     """The man page to show, or whether to install all pages."""
 

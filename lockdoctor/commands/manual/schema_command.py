@@ -1,10 +1,9 @@
 """The `schema` command."""
 
 import json
-from dataclasses import dataclass
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.options.parsers import argument, did_you_mean
+from lockdoctor.options.parsers import argument, did_you_mean, option_group
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output
 lazy from lockdoctor.output.json.schemas import (  # reads a directory
@@ -28,7 +27,7 @@ def _complete(incomplete: str) -> list[str]:
     return [name for name in (*schema_names(), *SCHEMA_BY_COMMAND) if name.startswith(incomplete)]
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class SchemaFlags:
     """The schema to print."""
 

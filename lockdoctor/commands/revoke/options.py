@@ -1,13 +1,19 @@
 """The options of `revoke`."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PrefixFlags
 from lockdoctor.options.formats import FormatFlags, OutputFormat
-from lockdoctor.options.parsers import argument, choices, duration, option, positive_int
+from lockdoctor.options.parsers import (
+    argument,
+    choices,
+    duration,
+    option,
+    option_group,
+    positive_int,
+)
 from lockdoctor.options.run import HistoryFlags, JournalFlags, RunFlags, SamplingFlags, SetupFlags
 from lockdoctor.options.sources import PidFlags
 
@@ -18,7 +24,7 @@ VERDICT_CHOICES = (
 """The values of --verdict: statuses, then verdict names. Hard-coded to keep --help fast."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class CommonFlags:
     """The few flags that most incidents need. The help lists only these in full."""
 
@@ -42,7 +48,7 @@ class CommonFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class SelectionFlags:
     """The flags that select targets more precisely."""
 
@@ -72,7 +78,7 @@ class SelectionFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class OverrideFlags:
     """The flags that override rules of the write policy."""
 
@@ -96,7 +102,7 @@ class OverrideFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ExecutionFlags:
     """The flags that control whether and how the plan is executed."""
 
@@ -116,7 +122,7 @@ class ExecutionFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class RevokeFlags(
     SetupFlags,
     CommonFlags,

@@ -1,16 +1,15 @@
 """The options of `serve`."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
 from lockdoctor.commands.serve.public_url import parse_public_url
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
-from lockdoctor.options.parsers import option, positive_int
+from lockdoctor.options.parsers import option, option_group, positive_int
 from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ServerFlags:
     """The server's address, access control and metrics limit."""
 
@@ -38,7 +37,7 @@ class ServerFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class AllClustersFlags:
     """Whether to scan every cluster in lockdoctor.toml."""
 
@@ -48,7 +47,7 @@ class AllClustersFlags:
     )
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ServeFlags(
     LockFlags,
     PositionalPrefixFlags,

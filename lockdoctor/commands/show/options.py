@@ -1,16 +1,15 @@
 """The options of `show`."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
-from lockdoctor.options.parsers import RUN_HEADING, argument, option
+from lockdoctor.options.parsers import RUN_HEADING, argument, option, option_group
 from lockdoctor.options.run import DetailFlags, HistoryFlags, SamplingFlags, SetupFlags
 from lockdoctor.options.sources import AddressFlags, CodeFlags, MetricsFlags, PidFlags, ProcessFlags
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class ShowFlags(
     SetupFlags,
     SamplingFlags,

@@ -1,13 +1,12 @@
 """The options of `watch`."""
 
-from dataclasses import dataclass
-
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
 from lockdoctor.options.formats import FormatFlags
+from lockdoctor.options.parsers import option_group
 from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
 
 
-@dataclass(frozen=True, kw_only=True)
+@option_group
 class WatchCommandFlags(
     LockFlags,
     PositionalPrefixFlags,

@@ -8,11 +8,50 @@ import typer
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import LIMITS
 from lockdoctor.options.cluster import LimitFlags
-from lockdoctor.options.parsers import bool_option, choices, duration, positive_int
+from lockdoctor.options.parsers import (
+    argument,
+    bool_option,
+    choices,
+    duration,
+    option,
+    option_group,
+    positive_int,
+)
 
 
 def names(group: type) -> set[str]:
     return {field.name for field in dataclasses.fields(group)}
+
+
+@option_group
+class Order:
+    """A group with a required argument, a list and a secret."""
+
+    dish: str = argument("DISH", "What to order.")
+    sides: list[str] = option("--side NAME", "A side dish; repeatable.", [])
+    card: str | None = option("--card NUMBER", "The card to pay with.")
+
+
+def test_option_group_fills_in_defaults_and_shares_no_list() -> None:
+    Order(dish="soup").sides.append("bread")
+
+    assert vars(Order(dish="stew")) == {"dish": "stew", "sides": [], "card": None}
+
+
+def test_option_groups_are_equal_if_their_values_are() -> None:
+    assert Order(dish="soup") == Order(dish="soup", sides=[])
+    assert Order(dish="soup") != Order(dish="stew")
+
+
+def test_option_group_rejects_a_missing_or_unknown_option() -> None:
+    with pytest.raises(TypeError, match="needs a value for dish"):
+        Order()
+    with pytest.raises(TypeError, match="has no option drink"):
+        Order(dish="soup", drink="tea")
+
+
+def test_repr_of_an_option_group_shows_no_value() -> None:
+    assert "hunter2" not in repr(Order(dish="soup", card="hunter2"))
 
 
 def test_limit_flag_names_match_limit_fields() -> None:
