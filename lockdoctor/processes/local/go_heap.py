@@ -25,8 +25,8 @@ _ARENA_BASE_OFFSET = 1 << 47
 """Added to an address to get its arena's number, since amd64 also has negative addresses."""
 
 _OS_PAGE_BYTES = 1 << 12
-_SPAN_IN_USE = 1
-"""mSpanInUse. Spans in other states are free, or hold goroutine stacks."""
+_SPAN_DEAD, _SPAN_IN_USE = 0, 1
+"""Values of mSpanState. The third is for goroutine stacks."""
 
 _MAX_SLOTS = PAGE_BYTES // WORD_BYTES
 _MAX_READS = 5
@@ -42,7 +42,7 @@ class SlotState(Enum):
     """Its object was allocated since then."""
     FREE = auto()
     UNKNOWN = auto()
-    """The address is on a stack, in a free page or outside the heap, or its span kept changing."""
+    """The address is on a stack or outside the heap, or its span kept changing."""
 
 
 class Slot(NamedTuple):
@@ -50,6 +50,7 @@ class Slot(NamedTuple):
 
     state: SlotState
     size_bytes: int = 0
+    """0 unless the slot is in a span."""
     has_pointers: bool = True
     """False in a span for objects without pointers, such as strings."""
 
@@ -72,6 +73,12 @@ class _Span(NamedTuple):
     span_class: int
     state: int
     slot_bytes: int
+
+    def has_released(self, address: int) -> bool:
+        """Whether this mspan, which last had the address's page, is now free or has other pages."""
+        is_span = self.start and not self.start % PAGE_BYTES  # not zeros from a wrong pointer
+        has_page = 0 <= address - self.start < self.page_count * PAGE_BYTES
+        return bool(is_span) and (self.state == _SPAN_DEAD or not has_page)
 
     def has_slot_at(self, address: int) -> bool:
         used_bytes = self.slot_count * self.slot_bytes
@@ -108,7 +115,7 @@ class GoHeap:
                 arena = int.from_bytes(chunk[offset : offset + WORD_BYTES], "little")
                 if arena and not arena % _OS_PAGE_BYTES:
                     heap = cls(memory, layout, address + offset - entry_offset)
-                    if heap.read_slot(known_object).state is not SlotState.UNKNOWN:
+                    if heap.read_slot(known_object).size_bytes:
                         return heap
         return None
 
@@ -117,6 +124,8 @@ class GoHeap:
         span_address = self._find_span(address)
         for _ in range(_MAX_READS):
             span = self._read_span(span_address)
+            if span.has_released(address):
+                return Slot(SlotState.FREE)
             if not span.has_slot_at(address):
                 break
             bits = self._read_allocation_bits(span)

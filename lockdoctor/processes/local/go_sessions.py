@@ -190,7 +190,7 @@ class _SessionReader:
             return SessionState.KEPT if slot.state is SlotState.SURVIVOR else SessionState.NOT_KNOWN
         if slot.state is SlotState.FREE and slot.size_bytes == self._layout.slot_bytes:
             return SessionState.DROPPED
-        # This is a copy on a stack, in a global variable, or in an object that may just have moved.
+        # This is a copy on a stack, in a global variable, or in memory that it may just have left.
         # All copies share their options, so none is in use if those are free. If they are not, the
         # slot may have been reused, so the session need not be kept.
         is_free = self._heap.read_slot(options).state is SlotState.FREE

@@ -1,11 +1,13 @@
 """Finds many 64-bit words in a heap in one pass, at C speed."""
 
-import re
 from collections.abc import Iterable, Iterator
 
 WORD_BYTES = 8
 
-_NONZERO = re.compile(rb"[^\0]")
+_MAX_DIRECT_LOOKUPS = 256
+"""Looking up this many words takes about as long as applying one table to a chunk."""
+
+_NONZERO_TO_ONE = bytes([0] + [1] * 255)
 
 
 class WordFinder:
@@ -16,6 +18,7 @@ class WordFinder:
     start time. Each distinct upper half gets one bit of a byte. A table maps each of the upper
     bytes to the bits of the halves that have it, and a word can match only if one bit survives
     all four tables. This is a Bloom filter, applied to a whole chunk with bytes.translate.
+    `python -m tests.benchmarks.go_heap` measures it.
     """
 
     def __init__(self, words: Iterable[int]) -> None:
@@ -32,12 +35,18 @@ class WordFinder:
 
     def find(self, chunk: bytes) -> Iterator[tuple[int, int]]:
         """Yield the offset and value of each aligned word that is one of the words."""
-        mask = -1
-        for position, table in self._tables.items():
-            mask &= int.from_bytes(chunk[position::WORD_BYTES].translate(table), "little")
-            if not mask:
-                return
-        for match in _NONZERO.finditer(mask.to_bytes(len(chunk) // WORD_BYTES, "little")):
-            offset = match.start() * WORD_BYTES
+        bits = chunk[7::WORD_BYTES].translate(self._tables[7])
+        candidates = bits.translate(_NONZERO_TO_ONE)
+        # In pointers and small numbers, the top byte alone rules out nearly every word.
+        if candidates.count(1) > _MAX_DIRECT_LOOKUPS:
+            mask = int.from_bytes(bits, "little")
+            for position in (6, 5, 4):
+                column = chunk[position::WORD_BYTES].translate(self._tables[position])
+                if not (mask := mask & int.from_bytes(column, "little")):
+                    return
+            candidates = mask.to_bytes(len(bits), "little").translate(_NONZERO_TO_ONE)
+        index = -1
+        while (index := candidates.find(1, index + 1)) >= 0:
+            offset = index * WORD_BYTES
             if word := self._words.get(chunk[offset : offset + WORD_BYTES]):
                 yield offset, word

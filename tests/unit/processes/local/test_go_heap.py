@@ -50,9 +50,9 @@ def test_green_teas_mark_bits_at_the_end_of_a_span_are_no_slot():
 @pytest.mark.parametrize(
     "fields",
     [
-        pytest.param({"state": 0}, id="freed span"),
         pytest.param({"state": 2}, id="stack"),
-        pytest.param({"startAddr": 0xC0_0100_0000}, id="mspan reused for other pages"),
+        pytest.param({"startAddr": 0, "state": 0}, id="zeros"),
+        pytest.param({"startAddr": 12345, "state": 0}, id="no mspan"),
         pytest.param({"allocCount": 2}, id="sweep or allocation half done"),
         pytest.param({"allocBits": 8}, id="bits not mapped"),
         pytest.param({"elemsize": 0}, id="span not set up"),
@@ -63,6 +63,14 @@ def test_slot_of_an_unusable_span_is_never_free(fields):
     start = memory.add_span(64, survivors=[7], **fields)
 
     assert find_heap(memory).read_slot(start) == UNKNOWN
+
+
+@pytest.mark.parametrize("fields", [{"state": 0}, {"startAddr": 0xC0_0100_0000}])
+def test_page_is_free_once_its_mspan_is_dead_or_has_other_pages(fields):
+    memory = FakeGoMemory()
+    start = memory.add_span(64, survivors=[0], **fields)
+
+    assert find_heap(memory).read_slot(start) == Slot(SlotState.FREE)
 
 
 @pytest.mark.parametrize(("sweep_count", "state"), [(2, SlotState.FREE), (99, SlotState.UNKNOWN)])
@@ -96,11 +104,12 @@ def test_heap_of_another_layout_is_not_found(actual, assumed):
 
 
 @given(st.dictionaries(st.sampled_from(sorted(SPAN_FIELDS_1_22)), st.integers(0, (1 << 64) - 1)))
-def test_span_with_any_fields_never_frees_a_survivor(changes):
+def test_span_with_any_fields_never_has_a_survivor_in_a_free_slot(changes):
     memory = FakeGoMemory()
     fields = {name: value % 256 ** SPAN_FIELDS_1_22[name][1] for name, value in changes.items()}
     start = memory.add_span(64, survivors=[0], **fields)
 
-    state = find_heap(memory).read_slot(start).state
+    slot = find_heap(memory).read_slot(start)
 
-    assert state is not SlotState.FREE or {"allocBits", "allocCount"} <= fields.keys()
+    is_free_slot = slot.state is SlotState.FREE and slot.size_bytes
+    assert not is_free_slot or {"allocBits", "allocCount"} <= fields.keys()

@@ -64,13 +64,16 @@ def test_session_whose_slot_was_overwritten_is_dropped(lease):
 
 
 @pytest.mark.parametrize(("options", "state"), [(SURVIVOR, NOT_KNOWN), (FREE, DROPPED)])
-@pytest.mark.parametrize("place", ["stack", "global", "slice that has moved"])
+@pytest.mark.parametrize(
+    "place", ["stack", "global", "slice that has moved", "stack that has moved"]
+)
 def test_copy_without_a_slot_in_use_is_dropped_only_if_its_options_are_free(place, options, state):
     process = Process()
     addresses = {
         "stack": process.allocate(2048, STACK),
         "global": GLOBALS,
         "slice that has moved": process.allocate(1408, FREE),
+        "stack that has moved": process.add_span(2048, state=0),
     }
     process.put_session(addresses[place], options)
 

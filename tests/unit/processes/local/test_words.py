@@ -10,12 +10,14 @@ from lockdoctor.processes.local.words import WordFinder
 IDS = st.integers(1 << 32, (1 << 63) - 1) | st.integers(-(1 << 63), -(1 << 33))
 
 
-@given(leases=st.lists(IDS, min_size=1, max_size=30), data=st.data())
-def test_word_finder_agrees_with_a_plain_loop(leases, data):
+@given(leases=st.lists(IDS, min_size=1, max_size=30), is_crowded=st.booleans(), data=st.data())
+def test_word_finder_agrees_with_a_plain_loop(leases, is_crowded, data):
     near = st.sampled_from(leases).flatmap(
         lambda lease: st.integers(0, 62).map(lambda bit: lease ^ 1 << bit)
     )
     words = data.draw(st.lists(st.sampled_from([0, *leases]) | near | IDS, max_size=60))
+    if is_crowded:  # so many words have the right top byte that the other tables are applied
+        words += [leases[0] ^ 1 << 40] * 300
 
     matches = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words))
 

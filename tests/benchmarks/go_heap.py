@@ -1,0 +1,61 @@
+"""
+Measure the CPU time of `scan --local` on a small Go process, and on one of 1 GB with 5,000 sessions.
+
+Usage: python -m tests.benchmarks.go_heap [CHECKOUT...]
+
+The checkouts take turns, so other load on the machine affects them alike.
+"""
+
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.benchmarks.usage import BenchError, measured
+from tests.support.commands.scan import PROGRAM
+from tests.support.etcd.servers import EtcdServer
+from tests.support.processes import programs
+
+ROUNDS = 3
+
+
+def measure_scan(checkout: str, endpoint: str, pid: int) -> float:
+    """Return the CPU seconds of one scan. It has no window, which would only add to both sides."""
+    scan = [*PROGRAM, "scan", "/sessions/", f"--endpoints={endpoint}", "--no-history", "--window=0"]
+    usage = measured(["env", "-C", checkout, *scan, "--local", "-o", "json"], statuses=(0, 1, 2))
+    if f'"pid": {pid}' not in usage.output:
+        raise BenchError(f"{checkout} did not find the process")
+    return usage.cpu_s
+
+
+def measure_mode(mode: str, checkouts: Sequence[str]) -> list[float]:
+    """Return each checkout's median CPU seconds for a mode of tests/support/clients/sessions."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        EtcdServer(Path(directory)) as etcd,
+        subprocess.Popen([programs.sessions(), etcd.endpoint, mode], stdout=subprocess.PIPE) as app,
+    ):
+        try:
+            assert app.stdout is not None
+            next(line for line in app.stdout if b'"ready"' in line)
+            rounds = [
+                [measure_scan(checkout, etcd.endpoint, app.pid) for checkout in checkouts]
+                for _ in range(ROUNDS)
+            ]
+        finally:
+            app.kill()
+    return [statistics.median(times) for times in zip(*rounds, strict=True)]
+
+
+def main() -> None:
+    """Print one line for each size and checkout."""
+    checkouts = sys.argv[1:] or ["."]
+    for mode in ("calm", "large"):
+        for checkout, cpu_s in zip(checkouts, measure_mode(mode, checkouts), strict=True):
+            print(f"{mode:6} {cpu_s:5.2f} CPU seconds  {checkout}", flush=True)  # noqa: T201
+
+
+if __name__ == "__main__":
+    main()
