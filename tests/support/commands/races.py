@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from lockdoctor.etcd.writer import EtcdWriter
+from lockdoctor.remediation import prompt
 from tests.support.commands.incident import Incident
 
 
@@ -27,3 +28,20 @@ def after_first_write(
         patch.setattr(EtcdWriter, "delete", delete_and_schedule)
         yield
     assert calls, "nothing was deleted"
+
+
+@contextmanager
+def while_answering(happens: Callable[[], object]) -> Iterator[None]:
+    """Run `happens` while the first question is on the screen, which has to be asked."""
+    read, calls = prompt.read_answer, []
+
+    def happen_and_read(*args):
+        if not calls:
+            happens()
+        calls.append(args)
+        return read(*args)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(prompt, "read_answer", happen_and_read)
+        yield
+    assert calls, "nothing was asked"
