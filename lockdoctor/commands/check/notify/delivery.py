@@ -42,6 +42,9 @@ _RENDER_TEXT_AS_MARKDOWN = frozenset(
 )
 """The apprise plugins that do not escape plain text, although their service renders Markdown."""
 
+_RENDER_TITLE_AS_MARKDOWN = _RENDER_TEXT_AS_MARKDOWN - {"NotifyZulip"}
+"""Elsewhere, a title that has a field of its own is plain text, such as a topic in Zulip."""
+
 
 def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[Alert]]]:
     """
@@ -71,7 +74,10 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
         target.overflow_mode = apprise.OverflowMode.SPLIT
 
     plugin = type(target).__name__
-    needs_code_block = plugin in _RENDER_TEXT_AS_MARKDOWN and "format=markdown" not in url
+    # For a service that takes only Markdown, apprise would put a backslash before each hyphen of a
+    # plain text. Rocket.Chat shows those, and so breaks every command. A code block needs none.
+    is_markdown = target.resolve_format(apprise.NotifyFormat.TEXT) == apprise.NotifyFormat.MARKDOWN
+    needs_code_block = is_markdown or plugin in _RENDER_TEXT_AS_MARKDOWN
 
     def send(message: Message, _deadline: float) -> Sequence[Alert]:
         """Send once, without retrying: after a timeout the message may still have arrived."""
@@ -80,7 +86,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
         title = defuse(format_title(message))
         heading = shorten_middle(title, (target.title_maxlen if has_title else max_body_chars) - 2)
         is_shortened = heading != title
-        if needs_code_block and plugin != "NotifyZulip":  # Zulip's title is a plain-text topic
+        if needs_code_block and (not has_title or plugin in _RENDER_TITLE_AS_MARKDOWN):
             heading = inline_code(heading)
         max_body_chars -= 0 if has_title else len(heading) + 2
         _, details, included = format_chat(
@@ -92,7 +98,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
         is_sent = services.notify(
             title=heading if details or plugin == "NotifyEmail" else "",  # a mail needs a subject
             body=details or heading,  # apprise refuses an empty body
-            body_format=apprise.NotifyFormat.TEXT,
+            body_format=apprise.NotifyFormat.MARKDOWN if is_markdown else apprise.NotifyFormat.TEXT,
             notify_type=_APPRISE_TYPES[message.alerts[0].lead.severity],
         )
         if not is_sent:

@@ -19,6 +19,7 @@ from tests.support.factories.reports import a_lock, a_lock_report, a_verdict
 from tests.support.http_sink import Sink, http_sink
 from tests.support.smtp_sink import smtp_sink
 
+ROCKET_CHAT = "rocket://web/token@chat.invalid"
 ZULIP = f"zulip://bot@org/{'a' * 32}"
 SERVICES = {
     "slack://T1JJ3T3L2/A1BRTD4JD/TIiajkdnlazkcOXrIdevi7FQ/": 35_000,
@@ -79,6 +80,29 @@ def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
     assert max(map(len, str(document).split("'"))) <= SERVICES[url]
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        ROCKET_CHAT,
+        "gchat://w/k/t",
+        f"wxteams://{'a' * 80}",
+        "mmost://chat.invalid/token?format=markdown",
+        *(f"{url}?format=markdown" for url in SERVICES if url.startswith(("slack", "discord"))),
+        *SERVICES,
+    ],
+)
+def test_command_arrives_without_escapes(internet: Sink, url: str) -> None:
+    name = b"/jobs/nightly-export_v1.2"
+    lock = a_lock(name)
+    checked = a_check_result(a_lock_report(lock, a_verdict(lock=lock)))
+
+    parse_destination(url).send(Recipient(PEOPLE, "prod").receive(checked), 0)
+
+    (document,) = internet.take()
+    assert f"lockdoctor revoke {name.decode()}" in str(document)
+    assert "\\\\" not in str(document)
+
+
 def test_sms_names_worst_lock_within_160_characters(internet: Sink) -> None:
     told = parse_destination("d7sms://token@15551234567").send(a_message(), 0)
 
@@ -117,9 +141,7 @@ def hostile_message(audience=PEOPLE):
     return Recipient(audience, "@here").receive(checked)
 
 
-@pytest.mark.parametrize(
-    "url", [*SERVICES, "rocket://web/token@chat.invalid", "gchat://w/k/t", ZULIP]
-)
+@pytest.mark.parametrize("url", [*SERVICES, ROCKET_CHAT, "gchat://w/k/t", ZULIP])
 def test_lock_name_cannot_inject_mention_or_link_into_chat(internet, url):
     parse_destination(url).send(hostile_message(), 0)
 
@@ -146,12 +168,13 @@ def test_webhook_text_is_escaped_but_lock_field_is_exact(scheme):
     assert HOSTILE[:59].decode() in names
 
 
-def test_markdown_chat_gets_single_code_block(internet):
-    parse_destination("mmost://chat.invalid/token").send(hostile_message(), 0)
+@pytest.mark.parametrize("url", ["mmost://chat.invalid/token", ROCKET_CHAT])
+def test_markdown_chat_gets_single_code_block(internet, url):
+    parse_destination(url).send(hostile_message(), 0)
 
     (document,) = internet.take()
     heading, _, link = document["text"].split("```")
-    assert re.fullmatch(r"`[^`]+`\s+", heading)
+    assert re.fullmatch(r"(# )?`[^`]+`\s+", heading)
     assert link.strip() == LINK
 
 
