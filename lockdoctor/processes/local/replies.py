@@ -8,44 +8,58 @@ as objects. Finding one proves nothing yet: see `reply_watch`.
 import re
 import struct
 from collections.abc import Iterator, Mapping
-from itertools import product
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.source_types import AwaitedReplies
 
-MAX_REPLY_BYTES = 256
+MAX_REPLY_BYTES = 1024
+"""In Java, a reply takes 150 bytes, and about 200 more for each field that jetcd does not know."""
 
 _VARINT = rb"[\x80-\xff]{0,9}[\0-\x7f]"
 _GRPC_PREFIX_BYTES, _CLUSTER_OFFSET = 5, 7
-_GRPC = re.compile(
-    rb"\0\0\0\0(?P<size>.)\n.\x08%b\x10%b\x18(?P<revision>%b)\x20%b\x10(?P<lease>%b)\x18(?P<ttl>%b)"
-    % ((_VARINT,) * 6),
+_GRPC_START = re.compile(
+    rb"\0\0\0\0(?P<size>.)\n(?P<header_size>[\0-\x7f])\x08%b\x10%b\x18(?P<revision>%b)\x20%b"
+    % ((_VARINT,) * 4),
     re.DOTALL,
 )
 """
-gRPC's length prefix and a LeaseKeepAliveResponse (etcd's rpc.proto): a header with the cluster,
-member, revision and raft term, then the lease and its TTL.
+gRPC's length prefix, and the start of a LeaseKeepAliveResponse (etcd's rpc.proto): a header with
+the cluster, member, revision and raft term. It may have more, such as the leader since etcd 3.8.
 """
+
+_GRPC_END = re.compile(rb"\x10(?P<lease>%b)\x18(?P<ttl>%b)" % (_VARINT, _VARINT))
+"""What follows the header: the lease and its TTL."""
 
 _JSON = re.compile(
     rb'"\d+", ?"member_id": ?"\d{1,20}", ?"revision": ?"(?P<revision>\d{1,19})", ?"raft_term":'
-    rb' ?"\d{1,20}"}, ?"ID": ?"(?P<lease>-?\d{1,19})", ?"TTL": ?"(?P<ttl>\d{1,19})"}}'
+    rb'[^{}]{1,500}}, ?"ID": ?"(?P<lease>-?\d{1,19})", ?"TTL": ?"(?P<ttl>\d{1,19})"}}'
 )
 """The same from the HTTP gateway, from the cluster ID on. Only a stream's reply ends in `}}`."""
 
-_JAVA_LAYOUTS = (struct.Struct("<8x8xq8xQ16x3q"), struct.Struct("<8x8xq8xQ24x3q"))
+_JAVA_BUILDER = struct.Struct("<8x8xq8xQ")
 """
-The objects that jetcd allocates in a row as it parses a reply: a header's four fields, then the
-response's mark word, its lease and TTL, and the next word.
+The builder into which jetcd parses a header: its four fields, and the next object's mark word.
 
 netty reuses a few buffers, so while nobody writes to etcd, each reply lands on an identical one.
-These objects have a new address each time. OpenJDK 17 has the first layout. OpenJDK 25 has the
-second, because it puts the response's references before its numbers. Seen with jetcd 0.8.7.
+These objects have a new address each time. Seen with jetcd 0.8.7.
+"""
+
+_JAVA_RESPONSES = (struct.Struct("<3q32x"), struct.Struct("<3q24x"))
+"""
+A response's lease, its TTL and the next word, up to the fields of its finished header.
+
+Both come after the builder, and after the objects for any fields that jetcd does not know.
+OpenJDK 17 has the first layout. OpenJDK 25 has the second, because it puts the response's
+references before its numbers.
 """
 
 _FRESH_MARK_WORD = 1
 """Of a HotSpot object that has not survived a young collection, which would have moved it."""
+
+
+type _Parsed = tuple[int, int, int, int]
+"""A reply's offset, lease, revision and TTL."""
 
 
 class Reply(NamedTuple):
@@ -86,25 +100,40 @@ class ReplyFinder:
             if self._ttls.get(LeaseId(lease)) == ttl:
                 yield Reply(address + offset, LeaseId(lease), revision)
 
-    def _parse(self, data: bytes) -> Iterator[tuple[int, int, int, int]]:
-        """Yield the offset, lease, revision and TTL of each of the cluster's replies."""
-        fields = ("lease", "revision", "ttl")
+    def _parse(self, data: bytes) -> Iterator[_Parsed]:
         for offset in _find_all(data, self._binary):
-            match = offset >= _CLUSTER_OFFSET and _GRPC.match(data, offset - _CLUSTER_OFFSET)
-            # The reply to TimeToLive starts the same, but is longer.
-            if match and match["size"][0] == len(match[0]) - _GRPC_PREFIX_BYTES:
-                lease, revision, ttl = map(_decode_varint, match.group(*fields))
-                yield match.start(), lease, revision, ttl
+            yield from _parse_grpc(data, offset - _CLUSTER_OFFSET)
         for offset in _find_all(data, self._text):
             if match := _JSON.match(data, offset):
-                lease, revision, ttl = map(int, match.group(*fields))
+                yield offset, int(match["lease"]), int(match["revision"]), int(match["ttl"])
+        for offset in _find_all(data, self._word):
+            yield from _parse_java(data, offset)
+
+
+def _parse_grpc(data: bytes, offset: int) -> Iterator[_Parsed]:
+    if offset < 0 or not (start := _GRPC_START.match(data, offset)):
+        return
+    end = _GRPC_END.match(data, start.end("header_size") + start["header_size"][0])
+    # The reply to TimeToLive starts the same, but is longer.
+    if end and end.end() == offset + _GRPC_PREFIX_BYTES + start["size"][0]:
+        lease, revision, ttl = map(_decode_varint, (end["lease"], start["revision"], end["ttl"]))
+        yield offset, lease, revision, ttl
+
+
+def _parse_java(data: bytes, offset: int) -> Iterator[_Parsed]:
+    if offset + _JAVA_BUILDER.size > len(data):
+        return
+    revision, mark = _JAVA_BUILDER.unpack_from(data, offset)
+    if mark != _FRESH_MARK_WORD:
+        return
+    # The finished header has the same fields as its builder.
+    fields, after = data[offset : offset + _JAVA_BUILDER.size - 8], offset + _JAVA_BUILDER.size
+    header_at = data.find(fields, after, offset + MAX_REPLY_BYTES)
+    for layout in _JAVA_RESPONSES:
+        if header_at - layout.size >= after:
+            lease, ttl, following = layout.unpack_from(data, header_at - layout.size)
+            if following != ttl:  # in the reply to TimeToLive, the granted TTL follows
                 yield offset, lease, revision, ttl
-        for offset, layout in product(_find_all(data, self._word), _JAVA_LAYOUTS):
-            if offset + layout.size <= len(data):
-                revision, mark, lease, ttl, following = layout.unpack_from(data, offset)
-                # In the reply to TimeToLive, the granted TTL follows.
-                if mark == _FRESH_MARK_WORD and following != ttl:
-                    yield offset, lease, revision, ttl
 
 
 def _find_all(data: bytes, needle: bytes) -> Iterator[int]:
