@@ -14,6 +14,7 @@ from functools import cache, cached_property
 from pathlib import Path
 from typing import NamedTuple
 
+from lockdoctor.lint.python_syntax import UNPARSABLE, parse_python
 from lockdoctor.lint.source_files import Source
 
 _CONSTRUCTOR = re.compile(r"etcd3(gw)?(\.\w+)*\.(client|\w*Client)\.\(\)")
@@ -42,7 +43,7 @@ class _File:
 
     def __init__(self, path: Path, text: bytes) -> None:
         self.path = path
-        self.tree = ast.parse(text)
+        self.tree = parse_python(text)
         self._parents = {
             child: node for node in ast.walk(self.tree) for child in ast.iter_child_nodes(node)
         }
@@ -126,7 +127,7 @@ class PythonClients:
     def _parse_file(self, path: Path) -> _File | None:
         try:
             return _File(path, self._texts[path]) if path in self._texts else None
-        except SyntaxError, ValueError, RecursionError, MemoryError:
+        except UNPARSABLE:
             return None
 
     def _check_client(self, file: _File, value: _Value, rest: tuple[str, ...], steps: int) -> bool:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from tree_sitter import Node
 
 from lockdoctor.lint.findings import Violation
-from lockdoctor.lint.go.syntax import parse_go
+from lockdoctor.lint.go.parser import parse_go
 from lockdoctor.lint.linter import lint_paths
 
 CORPUS = Path(__file__).with_name("lint_corpus")

@@ -1,22 +1,8 @@
-"""Parses Go source with tree-sitter, and navigates the syntax tree."""
+"""Navigates the syntax tree of a Go file."""
 
 from collections.abc import Iterator
-from functools import cache
 
-import tree_sitter_go
-from tree_sitter import Language, Node, Parser
-
-from lockdoctor.lint.go.generic_methods import blank_type_parameters
-
-
-@cache
-def _go_parser() -> Parser:
-    return Parser(Language(tree_sitter_go.language()))
-
-
-def parse_go(source: bytes) -> Node:
-    """Parse Go source and return the root node. Invalid or unknown syntax becomes ERROR nodes."""
-    return _go_parser().parse(blank_type_parameters(source)).root_node
+from tree_sitter import Node
 
 
 def node_text(node: Node | None) -> str:

@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, concatenate, constant
+from lockdoctor.lint.python_syntax import UNPARSABLE, parse_python
 
 _MAX_VARIABLES = 4
 """How many variables in a row are followed. They can refer to each other in a circle."""
@@ -67,8 +68,8 @@ class NameParameter(NamedTuple):
         """Yield the name that each call in a file passes; any name if that is unknown."""
         try:
             if self.function.encode() in source:
-                yield from self._list_names_in(ast.parse(source))
-        except SyntaxError, ValueError, RecursionError, MemoryError:
+                yield from self._list_names_in(parse_python(source))
+        except UNPARSABLE:
             yield ANY_NAME
 
     def _list_names_in(self, tree: ast.Module) -> Iterator[NamePattern]:

@@ -20,13 +20,9 @@ from lockdoctor.lint.lock_names.python_names import (
 )
 from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
+from lockdoctor.lint.python_syntax import UNPARSABLE, list_imports, parse_python
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 
-_IMPORTS_CLIENT = re.compile(
-    rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
-    re.MULTILINE,
-)
-"""Matches an import of either client, even in `import contextlib, etcd3`."""
 _CLIENT = re.compile(r"etcd3(gw)?\b")
 _SAFE_CALL = re.compile(
     r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)|traceback\.\w+"
@@ -37,6 +33,8 @@ _HEARTBEAT_CALL = re.compile(r".*(Thread|Timer|\.(start|set|cancel|join|submit|c
 """Calls that start or stop a heartbeat. If the lock has one, these are assumed not to raise."""
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _EXITS = (ast.Return, ast.Raise)
+_TRIES = (ast.Try, ast.TryStar)
+_BLOCKS = (ast.For, ast.AsyncFor, ast.While, ast.With, ast.AsyncWith)
 _JUMPS = (*_EXITS, ast.Continue, ast.Break)
 _RELEASED_BY_WITH = ReleaseFact(Handling.DEFERRED, "a `with` block releases it")
 _RELEASED_BY_FINALLY = ReleaseFact(Handling.DEFERRED, "a `finally` block releases it")
@@ -59,18 +57,19 @@ class PythonLock(Struct, frozen=True, kw_only=True):
 
 
 def uses_etcd(source: bytes) -> bool:
-    return b"etcd3" in source and _IMPORTS_CLIENT.search(source) is not None
+    """Return whether a file imports a client, or mentions one and cannot be parsed."""
+    try:
+        return b"etcd3" in source and any(map(_CLIENT.match, list_imports(parse_python(source))))
+    except UNPARSABLE:
+        return True
 
 
-def list_imported_names(source: bytes) -> list[bytes]:
-    """Return the words of a file's import statements."""
-    statements = re.findall(rb"(?m)^[ \t]*(?:from|import) [^(\n]*(?:\([^)]*)?", source)
-    return re.findall(rb"\w+", b" ".join(statements))
-
-
-def list_lock_calls(path: str, source: bytes) -> list[Place]:
-    """Return the calls such as `client.lock(NAME)` in a file, whatever their client is."""
-    return [Place(path, call.lineno) for call in _find_calls(ast.parse(source), ".lock")]
+def list_lock_calls(path: str, source: bytes, modules: set[str]) -> list[Place]:
+    """Return the calls such as `client.lock(NAME)` in a file, if it imports one of some modules."""
+    tree = parse_python(source)
+    if all(modules.isdisjoint(name.split(".")) for name in list_imports(tree)):
+        return []
+    return [Place(path, call.lineno) for call in _find_calls(tree, ".lock")]
 
 
 def check_python(
@@ -83,9 +82,9 @@ def check_python(
         only: The line and offset of each call that creates an etcd lock, if others may not.
 
     Raises:
-        SyntaxError: The file is not valid Python, or needs a newer version.
+        SyntaxError: The file is not valid Python.
     """
-    tree = ast.parse(source)
+    tree = parse_python(source)
     constructors, lines = _find_lock_constructors(tree), source.splitlines()
     if only is not None:
         constructors = {call for call in constructors if (call.lineno, call.col_offset) in only}
@@ -374,7 +373,7 @@ class _LockTracker:
         methods = {method for method, _ in self.uses.method_calls[self.name]}
         if "acquire" not in methods:
             return NO_FACT
-        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
+        blocks = (node for node in self._calls_in if isinstance(node, _TRIES))
         if cleanup := [
             step for block in blocks for step in block.finalbody if self._releases([step])
         ]:
@@ -413,7 +412,7 @@ class _LockTracker:
         """
         if self.has_leaking_exit or not self._shared_at:
             return False
-        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
+        blocks = (node for node in self._calls_in if isinstance(node, _TRIES))
         last_leak = max(self.leaks)
         return any(block.lineno > last_leak and self._releases(block.finalbody) for block in blocks)
 
@@ -459,16 +458,7 @@ class _LockTracker:
         for statement in body:
             if not (held or statement in self._calls_in or isinstance(statement, _EXITS)):
                 continue  # it can neither acquire the lock nor leak it
-            if isinstance(statement, ast.If):
-                held = self._walk_if(statement, held=held, guarded=guarded)
-            elif isinstance(statement, ast.Try):
-                held = self._walk_try(statement, held=held, guarded=guarded)
-            elif isinstance(statement, (ast.For, ast.While, ast.With)):
-                held = self._walk_statements(statement.body, held=held, guarded=guarded)
-            elif not isinstance(statement, (*_FUNCTIONS, ast.ClassDef)):
-                if held and not guarded and self._can_raise(statement):
-                    self.leaks[statement.lineno] = Role.RAISES
-                held = self._apply_calls(statement, held=held)
+            held = self._walk_statement(statement, held=held, guarded=guarded)
             if isinstance(statement, _EXITS):
                 if held and not guarded:
                     self.has_leaking_exit = True
@@ -476,6 +466,21 @@ class _LockTracker:
                     self.leaks[statement.lineno] = Role.LEAVES if is_return else Role.RAISES
                 return False
         return held
+
+    def _walk_statement(self, statement: ast.stmt, *, held: bool, guarded: bool) -> bool:
+        if isinstance(statement, ast.If):
+            return self._walk_if(statement, held=held, guarded=guarded)
+        if isinstance(statement, ast.Match):
+            return self._walk_match(statement, held=held, guarded=guarded)
+        if isinstance(statement, _TRIES):
+            return self._walk_try(statement, held=held, guarded=guarded)
+        if isinstance(statement, _BLOCKS):
+            return self._walk_statements(statement.body, held=held, guarded=guarded)
+        if isinstance(statement, (*_FUNCTIONS, ast.ClassDef)):
+            return held
+        if held and not guarded and self._can_raise(statement):
+            self.leaks[statement.lineno] = Role.RAISES
+        return self._apply_calls(statement, held=held)
 
     @cached_property
     def acquire_results(self) -> set[str]:
@@ -535,6 +540,21 @@ class _LockTracker:
         body_exits = isinstance(statement.body[-1], _JUMPS)
         return held_after_else if body_exits else held_after_body and held_after_else
 
+    def _walk_match(self, statement: ast.Match, *, held: bool, guarded: bool) -> bool:
+        """Walk each case of a `match`, and return whether the lock is held afterwards."""
+        before = self._apply_calls(statement.subject, held=held)
+        if before and (not held or ast.unparse(statement.subject) in self.acquire_results):
+            # The patterns test the result of `acquire`, so it is unknown which cases hold the lock.
+            self.acquire_call = None
+            return False
+        bodies = [case.body for case in statement.cases]
+        after = [self._walk_statements(body, held=before, guarded=guarded) for body in bodies]
+        # As after an `if`, the lock is held only if it is after every case that goes on.
+        going_on = [
+            it for it, body in zip(after, bodies, strict=True) if not isinstance(body[-1], _JUMPS)
+        ]
+        return all(going_on) if going_on else before
+
     def _recovers(self, handler: ast.ExceptHandler, *, is_still_held: bool) -> bool:
         """
         Return whether a handler releases the lock, or continues to the code that must release it.
@@ -548,7 +568,7 @@ class _LockTracker:
             return True
         return is_still_held and not any(isinstance(node, _JUMPS) for node in ast.walk(handler))
 
-    def _walk_try(self, statement: ast.Try, *, held: bool, guarded: bool) -> bool:
+    def _walk_try(self, statement: ast.Try | ast.TryStar, *, held: bool, guarded: bool) -> bool:
         """Walk a `try` statement, and return whether the lock is held afterwards."""
         releases = self._releases(statement.finalbody)
         is_guarded = guarded or releases

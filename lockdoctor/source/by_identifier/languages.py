@@ -17,7 +17,8 @@ from importlib.util import find_spec
 
 lazy from tree_sitter import Language, Parser  # an extra
 
-from lockdoctor.lint.go.generic_methods import blank_type_parameters
+from lockdoctor.lint.go.parser import hide_new_syntax
+from lockdoctor.source.by_identifier.new_syntax import hide_qualified_patterns, hide_unpacking
 
 UNPARSED_SUFFIXES = (
     *(".kt", ".scala", ".groovy", ".clj"),
@@ -99,7 +100,7 @@ GO = Grammar(
     language="Go",
     suffixes=("go",),
     package="tree_sitter_go",
-    hide_new_syntax=blank_type_parameters,
+    hide_new_syntax=hide_new_syntax,
     clients=(b"go.etcd.io", b"coreos/etcd"),
     keywords=(b"func ", b") "),
     strings={"interpreted_string_literal", "raw_string_literal"},
@@ -127,6 +128,7 @@ PYTHON = Grammar(
     language="Python",
     suffixes=("py",),
     package="tree_sitter_python",
+    hide_new_syntax=hide_unpacking,
     clients=(b"etcd3", b"etcd_client import"),
     index_files={"__init__"},
     keywords=(b"def ", b"class "),
@@ -157,6 +159,7 @@ JAVA = Grammar(
     language="Java",
     suffixes=("java",),
     package="tree_sitter_java",
+    hide_new_syntax=hide_qualified_patterns,
     clients=(b"jetcd",),
     keywords=(b"class ",),
     bare_header=re.compile(_METHOD),

@@ -27,7 +27,7 @@ Part = frozenset[int]
 
 def list_pieces(literal: bytes) -> list[bytes]:
     """Return the text around the placeholders of a literal such as `f"jobs/{id}/lock"`."""
-    text = literal.lstrip(b"bBfFrRuU#").rstrip(b"#")
+    text = literal.lstrip(b"bBfFrRtTuU#").rstrip(b"#")
     return list(filter(None, _PLACEHOLDER.split(text.strip(text[:1]))))
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lockdoctor.lint.go.generic_methods import blank_type_parameters
+from lockdoctor.lint.go.parser import hide_new_syntax
 from tests.support.lint.go_module import HANDLE, OBJECT, caller, lint_module, summarize
 from tests.support.lint.go_source import go
 
@@ -70,4 +70,4 @@ def test_generic_method_is_followed_as_a_helper(helper, acquire, release, types)
 def test_result_of_a_function_literal_keeps_its_brackets():
     source = b"package app\nvar queues = func(id string) map[string](chan int) { return nil }\n"
 
-    assert blank_type_parameters(source) == source
+    assert hide_new_syntax(source) == source

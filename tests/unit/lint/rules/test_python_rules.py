@@ -1,5 +1,6 @@
 """The lint rules for Python's etcd clients, and their near misses."""
 
+import textwrap
 import time
 
 import pytest
@@ -180,3 +181,28 @@ def test_five_times_the_locks_in_a_file_cost_at_most_ten_times_the_cpu(header):
         return time.process_time() - began
 
     assert min(measure_s(250) for _ in range(3)) < 10 * min(measure_s(50) for _ in range(3))
+
+
+HELD = "if not lock.acquire(): return\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "leaks", "not_followed"),
+    [
+        (f"{HELD}match n:\n case 1: lock.release()\n case _: lock.release()", 0, 0),
+        (f"{HELD}match n:\n case 1: lock.release(); return\nlock.release()", 0, 0),
+        (f"{HELD}match n:\n case 1: lock.release(); return\n case 2: pass", 1, 0),
+        (f"{HELD}match n:\n case 1: return\n case _: lock.release()", 1, 0),
+        ("match lock.acquire():\n case False: return\nlock.release()", 0, 1),
+        ("ok = lock.acquire()\nmatch ok:\n case False: return\nlock.release()", 0, 1),
+        (f"{HELD}async with n:\n if n: return\n lock.release()", 1, 0),
+        (f"async for row in n:\n {HELD} try: g()\n finally: lock.release()", 0, 0),
+    ],
+)
+def test_paths_through_match_and_async_blocks_are_followed(body, leaks, not_followed):
+    code = PYTHON.replace("def ", "async def ") + textwrap.indent(body, "    ")
+
+    report = lint_sources([Source("a.py", code.encode())])
+
+    assert (len(report.findings), len(report.not_followed)) == (leaks, not_followed)
+    assert not report.is_incomplete
