@@ -29,7 +29,9 @@ def fingerprint_findings(report: LintReport) -> Iterator[tuple[Violation, str]]:
 def apply_baseline(report: LintReport, baseline: frozenset[str]) -> LintReport:
     """Remove the findings whose fingerprints are in the baseline, and count those now fixed."""
     current = list(fingerprint_findings(report))
-    fixed = baseline - {fingerprint for _, fingerprint in current}
+    gone = baseline - {fingerprint for _, fingerprint in current}
+    # A fingerprint does not name its file, and that may be the one that was skipped.
+    fixed = () if report.is_incomplete else gone
     is_known = [fingerprint in baseline for _, fingerprint in current]
     # The zip stops before the ignored findings, which come last.
     pairs = zip(report.findings, is_known, strict=False)

@@ -104,11 +104,13 @@ class PythonClients:
     """The Python files of a source tree, each parsed only when a lock's client leads to it."""
 
     def __init__(self, sources: Iterable[Source]) -> None:
-        self._texts = {
-            Path(os.path.abspath(source.path)): source.text  # noqa: PTH100  # keeps symlinks
+        self._sources = {
+            Path(os.path.abspath(source.path)): source  # noqa: PTH100  # keeps symlinks
             for source in sources
             if source.path.endswith(".py")
         }
+        self.errors: dict[str, BaseException] = {}
+        """Why each file that was needed could not be parsed."""
         self._parse = cache(self._parse_file)
         self._is_client = cache(self._check_client)
 
@@ -125,9 +127,12 @@ class PythonClients:
         }
 
     def _parse_file(self, path: Path) -> _File | None:
+        if (source := self._sources.get(path)) is None:
+            return None
         try:
-            return _File(path, self._texts[path]) if path in self._texts else None
-        except UNPARSABLE:
+            return _File(path, source.text)
+        except UNPARSABLE as error:
+            self.errors[source.path] = error
             return None
 
     def _check_client(self, file: _File, value: _Value, rest: tuple[str, ...], steps: int) -> bool:
@@ -186,7 +191,7 @@ class PythonClients:
         elif not parts:
             return
         else:  # Python looks inside a package only if it runs a script from there
-            directories.sort(key=lambda directory: directory / "__init__.py" in self._texts)
+            directories.sort(key=lambda directory: directory / "__init__.py" in self._sources)
         for directory in directories:
             path = directory.joinpath(*parts)
             candidates = [path / "__init__.py", *([Path(f"{path}.py")] if parts else [])]

@@ -70,9 +70,9 @@ def read_sources(paths: Collection[Path], *, is_strict: bool = True) -> Iterator
     for path in named:
         if Path(path).exists() and not Path(path).is_file():
             raise ConfigError(f"{path} is not a regular file. Pass a source file or a directory.")
-        source = read_text(path, SOURCE).encode()
+        text = read_text(path, SOURCE).encode()
         if path.endswith(_SUFFIXES):
-            yield Source(path, source)
+            yield _to_source(path, text, is_reported=True)
         elif is_strict:
             raise ConfigError(
                 f"{path} is not a Go or Python file. Pass a .go or .py file, or a directory."
@@ -88,7 +88,7 @@ def read_sources(paths: Collection[Path], *, is_strict: bool = True) -> Iterator
             yield _read_source(path, is_judged=is_judged, is_strict=is_strict)
     yield from _read_siblings([path for path in named if path.endswith(_SUFFIXES)], seen)
     if any(path.endswith(".go") for path in seen):
-        yield from _read_rest_of_modules(paths, seen)
+        yield from _read_rest_of_modules(paths, seen, is_strict=is_strict)
     if is_strict and not source_count:
         where = ", ".join(map(str, paths))
         raise ConfigError(
@@ -105,7 +105,9 @@ def _read_siblings(named: Collection[str], seen: set[str]) -> Iterator[Source]:
                 yield _read_source(path, is_judged=False)
 
 
-def _read_rest_of_modules(paths: Collection[Path], seen: set[str]) -> Iterator[Source]:
+def _read_rest_of_modules(
+    paths: Collection[Path], seen: set[str], *, is_strict: bool
+) -> Iterator[Source]:
     """Yield the other Go files of the modules that contain `paths`: a lock helper may be there."""
     starts = {Path(os.path.abspath(path)) for path in paths}  # noqa: PTH100  # keeps symlinks
     roots = {
@@ -116,12 +118,12 @@ def _read_rest_of_modules(paths: Collection[Path], seen: set[str]) -> Iterator[S
     is_absolute = any(path.is_absolute() for path in paths)
     for root in sorted(root for root in roots - starts if os.access(root, os.R_OK)):
         top = str(root) if is_absolute else os.path.relpath(root)
+        # A checkout can contain another user's directory, such as a database's volume.
         for path in _walk_sources(top, is_strict=False):
             absolute = os.path.abspath(path)  # noqa: PTH100
             if absolute not in known and not path.endswith((".py", "_test.go")):
                 known.add(absolute)
-                # The user did not ask for this file.
-                yield _read_source(path, is_judged=False, is_strict=False)
+                yield _read_source(path, is_judged=False, is_strict=is_strict)
 
 
 def _read_source(path: str, *, is_judged: bool, is_strict: bool = True) -> Source:
@@ -133,7 +135,15 @@ def _read_source(path: str, *, is_judged: bool, is_strict: bool = True) -> Sourc
             raise
         return Source(path, b"", is_judged, skip_reason=error.reason)
     is_generated = b"DO NOT EDIT" in text[:4096] and _GENERATED.search(text, 0, 4096)
-    return Source(path, text, is_judged and not is_generated)
+    return _to_source(path, text, is_reported=is_judged and not is_generated)
+
+
+def _to_source(path: str, text: bytes, *, is_reported: bool) -> Source:
+    # Neither language allows a NUL. UTF-16 without a byte order mark has one after each letter, so
+    # no import would be recognized.
+    if b"\0" in text:
+        return Source(path, b"", is_reported, skip_reason="it is not UTF-8 text")
+    return Source(path, text, is_reported)
 
 
 def _walk_sources(top: str, *, is_strict: bool) -> Iterator[str]:
@@ -153,7 +163,8 @@ def _list_directory(directory: str) -> tuple[list[str], list[str]]:
         with os.scandir(directory) as entries:
             for entry in entries:
                 name = entry.name
-                is_source = name.endswith(_SUFFIXES) or name == GO_MOD
+                # macOS copies the attributes of main.go into a binary file named ._main.go.
+                is_source = (name.endswith(_SUFFIXES) and name[:2] != "._") or name == GO_MOD
                 if is_source and entry.is_file(follow_symlinks=False):
                     sources.append(prefix + name)
                 elif (

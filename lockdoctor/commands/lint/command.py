@@ -20,7 +20,8 @@ Examples:
   lockdoctor lint --fail-on warning
 
 \b
-Exit status: 0 no findings, 1 findings, 2 bad usage.
+Exit status: 0 no findings, 1 findings, 2 bad usage,
+3 code that could not be analyzed.
 """
 
 
@@ -60,7 +61,9 @@ class LintFlags:
         Severity.NOTE,
         **choices(*Severity),
     )
-    exit_zero: bool = option("--exit-zero", "Exit with 0 even if there are findings.", False)
+    exit_zero: bool = option(
+        "--exit-zero", "Exit with 0 even with findings or skipped code.", False
+    )
 
 
 def lint(flags: LintFlags) -> int:
@@ -83,5 +86,8 @@ def lint(flags: LintFlags) -> int:
         writers = {"json": render.write_lint_json, "sarif": render.write_sarif}
         write = writers.get(flags.format, render.write_annotations)
         write_output("the findings", lambda out: write(report, out))
-    has_failed = report.has_severity(Severity(flags.fail_on)) and not flags.exit_zero
-    return ExitStatus.FINDINGS if has_failed else ExitStatus.NOTHING_FOUND
+    if flags.exit_zero:
+        return ExitStatus.NOTHING_FOUND
+    if report.has_severity(Severity(flags.fail_on)):
+        return ExitStatus.FINDINGS
+    return ExitStatus.NOT_EXAMINED if report.is_incomplete else ExitStatus.NOTHING_FOUND

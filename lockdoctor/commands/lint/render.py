@@ -96,9 +96,11 @@ def write_annotations(report: LintReport, out: TextIO) -> None:
         properties = f"file={path},line={place.line},col={place.column},title={finding.rule.value}"
         text = _escape(f"{format_message(finding)} {format_fix(finding)}")
         out.write(f"::{_LEVELS[finding.severity]} {properties}::{text}\n")
+    not_followed = {gap.place for gap in report.not_followed}
     for place, text in describe_gaps(report):
         path = _escape(safe(os.path.relpath(place.file)), "%:,")
-        out.write(f"::notice file={path},line={place.line}::{_escape(text)}\n")
+        level = "notice" if place in not_followed else "error"
+        out.write(f"::{level} file={path},line={place.line}::{_escape(text)}\n")
     out.write(f"{format_summary(report)}\n")
 
 
@@ -179,7 +181,9 @@ def write_sarif(report: LintReport, out: TextIO) -> None:
         {"level": "warning", "message": {"text": text}, "locations": [_sarif_location(place)]}
         for place, text in describe_gaps(report)
     ]
-    invocation = {"executionSuccessful": True, "toolExecutionNotifications": notifications}
+    # Code scanning may discard the results of a failed run, so one with findings never fails.
+    has_succeeded = bool(report.findings) or not report.is_incomplete
+    invocation = {"executionSuccessful": has_succeeded, "toolExecutionNotifications": notifications}
     run = Streamed(
         tool={"driver": driver},
         invocations=[invocation],

@@ -36,12 +36,14 @@ def map_sessions(
     sources = list(_read_within_limits(path, ends_at))
     if not any(source.is_reported for source in sources):
         return None
-    if skipped := [source for source in sources if source.is_reported and source.skip_reason]:
-        first = f"{safe(skipped[0].path)}: {skipped[0].skip_reason}"
-        warn(f"Could not analyze {count(len(skipped), 'file')} of --source ({first}).")
     # Some steps take quadratic time within one file, so a check between files would come too late.
     with abandoned_at(ends_at):
-        return map_source_sessions(sources)
+        sessions = map_source_sessions(sources)
+    if sessions.unread:
+        first, reason = min(sessions.unread.items())
+        files = count(len(sessions.unread), "file")
+        warn(f"Could not analyze {files} of --source ({safe(first)}: {safe(reason)}).")
+    return sessions
 
 
 def _read_within_limits(path: Path, ends_at: float) -> Iterator[Source]:

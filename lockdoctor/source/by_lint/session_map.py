@@ -127,6 +127,8 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     """The paths of all Go files."""
     functions: Mapping[str, Sequence[FunctionSpan]] = {}
     """By path: the Go and Python functions in which lint can list a place."""
+    unread: Mapping[str, str] = {}
+    """By path: why lint skipped a file, or a part of it."""
 
     def identify(self, place: ListedPlace) -> ListedPlace:
         """Return one of lint's places with its function's lines, as in the identifier search."""

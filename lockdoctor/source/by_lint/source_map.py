@@ -35,6 +35,8 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
         leaks=leaks,
         is_repeated=partial(_is_repeated, analysis),
         functions=functions,
+        unread={gap.place.file: gap.reason for gap in analysis.not_analyzed}
+        | {it.file: f"unknown syntax at line {it.line}" for it in analysis.syntax_errors[::-1]},
     )
     if any(gap.reason == TOO_DEEP for gap in analysis.not_analyzed):
         return locks  # with unknown sessions in the program, no stack can be traced to a call

@@ -1,13 +1,17 @@
 """Source that is too large, too complex or invalid is counted as such, never as clean."""
 
 import json
+import os
+from pathlib import Path
 
 import pytest
 
 from lockdoctor.files.inputs import SOURCE
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
+from lockdoctor.source.by_lint.loading import map_sessions
 from tests.support.commands.scan import run_in_process
+from tests.support.lint.go_module import HANDLE, caller, sources
 from tests.support.lint.go_source import HEAD, OPEN, SIGNATURE, function
 
 LEAK = HEAD + function("return g()")
@@ -86,3 +90,141 @@ def test_syntax_error_is_reported_and_rest_of_file_is_linted() -> None:
         ("a.go", 14),
     ]
     assert len(report.findings) == 1
+
+
+PYTHON_LEAK = "def f(c):\n    lock = c.lock('a')\n    if lock.acquire():\n        return\n"
+IMPORTED_LEAK = PYTHON_LEAK.replace("f(c)", "f()")
+CLIENT = "import etcd3\nc = etcd3.client()\n"
+ACQUIRE = "lk, err := locks.Acquire(ctx, sku)\nif err != nil {\nreturn err\n}\nreturn nil"
+
+
+def module(helper=HANDLE, body=ACQUIRE):
+    return {source.path: source.text for source in sources(helper, caller(body))}
+
+
+UNREADABLE = {
+    "python syntax": {"a.py": f"future import etcd3\n{PYTHON_LEAK}"},
+    "python syntax, imported client": {
+        "a.py": f"future from db import c\n{IMPORTED_LEAK}",
+        "db.py": CLIENT,
+    },
+    "python syntax on the way to the client": {
+        "a.py": f"from clients import c\n{IMPORTED_LEAK}",
+        "clients.py": "future from db import c\n",
+        "db.py": CLIENT,
+    },
+    "python nesting": {"a.py": elifs(5000)},
+    "go syntax": {"a.go": LEAK.replace("s, err :=", "s, err ?= try").replace("(c)", " c")},
+    "go syntax at the call of a helper": module(body=ACQUIRE.replace("(ctx, sku)", "(ctx; sku")),
+    "go branches": {"a.go": else_ifs(500)},
+    "utf-16 without a byte order mark": {"a.go": LEAK.encode("utf-16-le")},
+    "utf-32": {"a.py": f"import etcd3\n{PYTHON_LEAK}".encode("utf-32")},
+    "size": {"a.go": LEAK + " " * SOURCE.max_bytes},
+}
+"""By cause: a source whose leak lint cannot see."""
+
+
+def write(files):
+    for name, text in files.items():
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_bytes(text if isinstance(text, bytes) else text.encode())
+
+
+def run_lint(*words):
+    result = run_in_process(["lint", *words])
+    return result["status"], result["stdout"]
+
+
+@pytest.fixture
+def in_checkout(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.usefixtures("in_checkout")
+class TestWholeRun:
+    @pytest.mark.parametrize("cause", UNREADABLE)
+    def test_unread_code_does_not_pass(self, cause):
+        write(UNREADABLE[cause])
+        warnings = []
+
+        status, text = run_lint()
+        map_sessions(Path(), warnings.append)
+
+        assert (status, "No findings" in text) == (3, False)
+        assert [warning.partition(" (")[0] for warning in warnings] == [
+            "Could not analyze 1 file of --source"
+        ]
+
+    def test_every_format_says_that_the_run_is_incomplete(self):
+        write(UNREADABLE["python syntax"])
+
+        statuses, (github, document, sarif) = zip(
+            *(run_lint("-o", form) for form in ("github", "json", "sarif")), strict=True
+        )
+
+        assert statuses == (3, 3, 3)
+        assert github.startswith("::error file=a.py,line=1::")
+        assert "No findings" not in github
+        assert json.loads(document)["unread"] == ["a.py:1"]
+        assert not json.loads(sarif)["runs"][0]["invocations"][0]["executionSuccessful"]
+
+    @pytest.mark.parametrize(
+        ("words", "status"),
+        [([], 1), (["--fail-on", "error"], 3), (["--exit-zero"], 0), (["b.py"], 1)],
+    )
+    def test_only_findings_and_exit_zero_outrank_unread_code(self, words, status):
+        write(UNREADABLE["python syntax"] | {"b.py": f"import etcd3\n{PYTHON_LEAK}"})
+
+        assert run_lint(*words)[0] == status
+
+    def test_named_file_in_an_unknown_encoding_does_not_pass(self):
+        write(UNREADABLE["utf-32"])
+
+        assert run_lint("a.py")[0] == 3
+
+    def test_broken_helper_counts_although_only_its_caller_is_linted(self):
+        write(module(HANDLE.replace("m.Lock(ctx)", "m.Lock ctx")))
+
+        status, text = run_lint("app")
+
+        assert (status, text.partition(":")[0]) == (3, "locks/locks.go")
+
+    @pytest.mark.skipif(os.geteuid() == 0, reason="root can read everything")
+    @pytest.mark.parametrize("path", [".", "app"])
+    def test_helper_that_may_not_be_read_ends_the_run(self, path):
+        write(module())
+        Path("locks/locks.go").chmod(0)
+
+        assert run_lint(path)[0] == 2
+
+    def test_finding_in_an_unread_file_is_not_called_fixed(self):
+        write({"a.py": f"import etcd3\n{PYTHON_LEAK}"})
+        Path("baseline").write_text(run_lint("-o", "sarif")[1])
+        write(UNREADABLE["python syntax"])
+
+        status, text = run_lint("--baseline", "baseline")
+
+        assert (status, "fixed" in text) == (3, False)
+
+    def test_broken_files_that_cannot_hide_a_leak_pass(self):
+        write(
+            {
+                "a.go": HEAD + function("return s.Close()"),
+                "a_test.go": HEAD + "func {",
+                "._a.go": b"\0\5\x16\7",
+                "templates/page.go": "package {{ .Name }}",
+                "db.py": CLIENT,
+                "old.py": "print 'hello'",
+            }
+        )
+
+        assert run_lint()[0] == 0
+
+    @pytest.mark.parametrize("encoding", ["gbk", "latin-1", "ascii"])
+    def test_python_with_a_coding_comment_and_an_invalid_escape_is_read(self, encoding):
+        text = f"# coding: {encoding}\nimport etcd3\nTITLE = '\\d é 锁'\n{PYTHON_LEAK}"
+        write({"a.py": text.encode(encoding, errors="replace")})
+
+        result = run_in_process(["lint"])
+
+        assert (result["status"], result["stderr"]) == (1, "")

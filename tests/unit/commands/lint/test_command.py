@@ -182,9 +182,7 @@ def test_syntax_error_is_reported_with_file_and_line(capsys: pytest.CaptureFixtu
     Path("new.go").write_text(f"{HEAD}func g() {{\n\tx = 1 2\n}}\n")
 
     assert "new.go:14: Syntax error, or syntax newer than the parser." in run_lint(capsys=capsys)[1]
-    assert (
-        "::notice file=new.go,line=14::Syntax error" in run_lint("-o", "github", capsys=capsys)[1]
-    )
+    assert "::error file=new.go,line=14::Syntax error" in run_lint("-o", "github", capsys=capsys)[1]
     document = json.loads(run_lint("-o", "json", capsys=capsys)[1])
     assert (document["not_read"], document["unread"]) == (1, ["new.go:14"])
 
