@@ -207,7 +207,7 @@ class _HostSearch:
         """Add the states of sessions. This comes last, so that it takes no time from holders."""
         until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
         return [
-            replace(result, sessions=self._read_sessions(result.pid, until))
+            replace(result, sessions=frozendict(self._read_sessions(result.pid, until)))
             if isinstance(result, LocalProcess) and result.leases
             else result
             for result in results
