@@ -82,8 +82,7 @@ def choices(*members: enum.Enum | str) -> dict[str, Any]:
     """
     Return the `option` settings that parse and complete one of these enum members or words.
 
-    Any letter case is accepted. Do not annotate the field with the enum: typer before 0.29 would
-    convert the value a second time.
+    Any letter case is accepted.
     """
     by_value = {one.value if isinstance(one, enum.Enum) else one: one for one in members}
 

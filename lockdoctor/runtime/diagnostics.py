@@ -52,7 +52,7 @@ def installed_versions() -> dict[str, str]:
     installed = {"lockdoctor": __version__, "Python": platform.python_version()}
     for requirement in requires("lockdoctor") or ():
         name = re.split(r"[^\w.-]", requirement)[0]
-        # Dependencies of an extra, or of another Python version, may not be installed.
+        # Dependencies of an extra may not be installed.
         with contextlib.suppress(PackageNotFoundError):
             installed.setdefault(name, version(name))  # the extra `all` names lockdoctor itself
     return installed

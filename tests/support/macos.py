@@ -60,8 +60,7 @@ def emulate() -> None:
     for module, names in LINUX_ONLY_NAMES.items():
         for name in names:
             vars(__import__(module)).pop(name, None)
-    if hasattr(os, "process_cpu_count"):  # on Linux, it calls sched_getaffinity
-        os.process_cpu_count = os.cpu_count
+    os.process_cpu_count = os.cpu_count  # on Linux, it calls sched_getaffinity
     sys.addaudithook(_audit)
     for name in ("stat", "lstat", "readlink"):  # these raise no audit events
         _hide_linux_paths_from(name)

@@ -54,7 +54,7 @@ def test_help_lists_options_and_metrics_within_80_columns(
     ("argv", "sentence"),
     [
         ("", "No prefix given. Add `--prefix /my-lock/`, or list prefixes in lockdoctor.toml."),
-        ("--prefix /a --windw 1", "No such option"),  # typer 0.19 quotes it
+        ("--prefix /a --windw 1", "No such option: --windw"),
         ("--prefix", "Option '--prefix' requires an argument"),
         ("--prefix /a --timeout 5", "Invalid value for '--timeout': '5' has no unit;"),
         (

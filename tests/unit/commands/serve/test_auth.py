@@ -93,7 +93,7 @@ def test_tls_uses_certificate_relative_to_web_config(tmp_path: Path) -> None:
         connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=20)
         connection.request("GET", "/-/healthy")
         response = connection.getresponse()
-        response.read()  # unread data makes the close a reset, and Python 3.10 warns about that
+        response.read()  # unread data makes the close a reset
         assert response.status == 200
         connection.close()
 
