@@ -5,7 +5,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.config.toml_reader import Converter, Schema, TomlTable
 from lockdoctor.config.toml_values import (
     as_action,
     as_count,
@@ -31,6 +30,7 @@ from lockdoctor.core.locks.policy import (
     inherit_limits,
 )
 from lockdoctor.options.parsers import did_you_mean
+lazy from lockdoctor.config.toml_reader import Converter, Schema, TomlTable
 
 UNNAMED_CLUSTER = ""
 """The `cluster` of a [[lock]] that applies only to runs against none of the [clusters.NAME]."""

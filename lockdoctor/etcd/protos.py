@@ -25,7 +25,7 @@ from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sa
 from lockdoctor.core.locks.locks import LockKey
 
 PACKAGE = "etcd3.etcdrpc"
-DESCRIPTOR_LITERAL = re.compile(r"""serialized_pb=(?:_b\()?(b?'(?:[^'\\\n]|\\.)*')""")
+DESCRIPTOR_LITERAL = re.compile(r"""serialized_pb=(?:_b\()?(b?'(?:[^'\\\n]++|\\.)*+')""")
 GENERATED_MODULES = ("kv_pb2", "auth_pb2", "rpc_pb2")
 """etcd3's generated modules, in dependency order."""
 

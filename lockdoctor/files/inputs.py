@@ -6,7 +6,6 @@ that). Lines may end in LF, CRLF or CR. The limits are documented in docs/refere
 """
 
 import contextlib
-import gzip
 import io
 import json
 import os
@@ -16,6 +15,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import cast
+lazy import gzip
 
 from msgspec import Struct
 

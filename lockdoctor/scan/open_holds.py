@@ -10,10 +10,10 @@ from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.rules.deadlock_rules import compute_min_wait_age_s
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.scan.collector import Collector
-from lockdoctor.scan.keys.pending_waits import PendingWaits
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.wait_rules import Outlook
+lazy from lockdoctor.scan.keys.pending_waits import PendingWaits
+lazy from lockdoctor.scan.wait_rules import Outlook
 
 
 def renewals_can_decide(lock: Lock) -> bool:

@@ -15,8 +15,8 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from statistics import median
 from typing import NamedTuple
+lazy from statistics import median
 
 from msgspec.structs import replace
 

@@ -4,7 +4,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, ValuesView
 from functools import cached_property
-from statistics import median
+lazy from statistics import median
 
 from msgspec import Struct
 from msgspec.structs import replace

@@ -27,7 +27,7 @@ from lockdoctor.core.locks.locks import (
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.rules.session_rules import find_replaced_leases
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.scan.keys.key_watcher import KeyWatcher, OnKeyDeleted, is_after
+lazy from lockdoctor.scan.keys.key_watcher import KeyWatcher, OnKeyDeleted, is_after
 
 MAX_EXAMPLE_KEYS = 1000
 """How many keys, and how many events, are enough to tell which clients use a prefix."""

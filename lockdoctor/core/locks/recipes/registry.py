@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import cache, cached_property
 from itertools import groupby
 from operator import itemgetter
-lazy from importlib import resources  # deferred to keep --help fast
+from pathlib import Path
 
 from msgspec import Struct, toml
 
@@ -230,13 +230,17 @@ class _Candidates:
         self._without_literal = tuple(
             recipe for recipe in self._all if len(recipe.match.longest_literal) <= 1
         )
+
+    @cached_property
+    def _any_literal(self) -> re.Pattern[bytes]:
+        """Return the prefilter, compiled lazily since most scans meet few kinds of value."""
         texts = sorted({recipe.match.longest_literal for recipe in self._all} - {b"", b"/"})
         # Group the alternatives by first byte, so most positions need only one comparison.
         branches = (
             re.escape(first) + b"(?:" + b"|".join(re.escape(text[1:]) for text in group) + b")"
             for first, group in groupby(texts, key=itemgetter(slice(1)))
         )
-        self._any_literal = re.compile(b"|".join(branches))
+        return re.compile(b"|".join(branches))
 
     def for_key(self, key: bytes) -> tuple[LockRecipe, ...]:
         """Return the recipes that could match a key, in order."""
@@ -246,7 +250,7 @@ class _Candidates:
 @cache
 def load_built_in_recipes() -> RecipeRegistry:
     """Return the registry of built-in recipes. The files are read once, on the first call."""
-    directory = resources.files(__package__)
+    directory = Path(__file__).parent  # importlib.resources is slow to import
     texts = {name: directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES}
     recipes = (
         replace(parse_built_in_recipe(table), is_product=name == _PRODUCTS_FILE)
