@@ -337,7 +337,7 @@ def are_sessions_traced(report: Report) -> bool:
     """Return whether --pid or --local found the process of every keyless lease."""
     keyless = {session.trace.lease_id for session in report.sessions}
     found = (client.leases for client in merge_clients(report) if client.local)
-    return report.local_processes is not None and not keyless.difference(*found)
+    return bool(keyless) and not keyless.difference(*found)
 
 
 def _count_lines(finding: Finding) -> list[HolderLine]:
