@@ -145,8 +145,10 @@ def describe_cycle(target: Target) -> str:
         return f"It is in a cycle of waits with {join_names(others)}."
     if not target.cycle:
         return ""
-    is_deadlock = any(hold.status == "deadlock" for hold in target.approved_holds)
-    return f"It {'is' if is_deadlock else 'may be'} in a cycle of waits."
+    if any(hold.status == "deadlock" for hold in target.approved_holds):
+        return "It is in a cycle of waits."
+    unchecked = target.unchecked_cycle
+    return unchecked.sentence() if unchecked else "It may be in a cycle of waits."
 
 
 def _list_partners(target: Target) -> list[str]:

@@ -177,12 +177,7 @@ class _Planner:
         if keeps_session and selection.is_named and selection.caller is Caller.SCRIPT:
             return fresh
         held = (key.queued.report for key in candidate.contenders if key.queued.is_holder)
-        cycles = [await self._cycles.find(report) for report in held]
-        return replace(
-            fresh,
-            cycle={name: key for cycle in cycles for name, key in cycle.holders.items()},
-            is_cycle_unchecked=any(cycle.is_incomplete for cycle in cycles),
-        )
+        return replace(fresh, cycle=await self._cycles.find(held))
 
     async def _find_other_victim(self, target: Target) -> bytes | None:
         """Return the cycle's other lock, if its question would offer to end its session."""

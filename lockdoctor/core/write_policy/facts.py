@@ -6,15 +6,17 @@ key's stall over its suspected leak, and `LeaseFacts` depends on the selected ke
 """
 
 import enum
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
-from lockdoctor.core.write_policy.reasons import ForeignLimit
+from lockdoctor.core.write_policy.reasons import CycleUnchecked, ForeignLimit
 
 
 class Role(enum.Enum):
@@ -52,6 +54,17 @@ class OtherKey(NamedTuple):
     Naming a lease scans all of the lease's keys.
     """
     role: Role = Role.OTHER
+
+
+class CycleFound(Struct, frozen=True):
+    """A hold is in a cycle with other sessions, even if that is young or of retries."""
+
+    holders: Mapping[bytes, LockKey]
+    """The holder of each lock in the cycle, by name, even if the lock was not scanned."""
+
+
+type CycleSearch = CycleFound | CycleUnchecked | None
+"""Whether a hold is in a cycle: yes, could not look, or no. Only None shows that it is in none."""
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):
@@ -143,10 +156,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     """The holder's session and others wait for each other, and have for 30s."""
     is_wait_mutual: bool = False
     """`waits_for` leads back to this session, though perhaps through another of its locks."""
-    has_cycle_partner: bool = False
-    """The planner found this lock in a cycle with other sessions, even if young or of retries."""
-    may_hide_cycle: bool = False
-    """The holder has waited for another lock, and this etcd user cannot see what waiters hold."""
+    cycle_search: CycleSearch = None
+    """The result of the planner's search, which follows the waiters beyond the scanned locks."""
     is_unwatched: bool = False
     """The scan could open no watch, so it has missed any wait between two reads of the keys."""
     is_in_grace_period: bool = False

@@ -129,6 +129,27 @@ class InCycle(Unconfirmed, frozen=True, tag="not-judged"):
         return "It is in a cycle of waits, so a person must choose what to free."
 
 
+class UncheckedCause(enum.StrEnum):
+    """Why the search for a cycle has no answer."""
+
+    TIMED_OUT = "timed-out"
+    KEYS_HIDDEN = "keys-hidden"
+
+
+class CycleUnchecked(RefusalReason, frozen=True, tag="cycle-unchecked"):
+    """Not every waiter could be followed to the locks that it holds, so this may be a deadlock."""
+
+    way_out = USE_TERMINAL
+
+    why: UncheckedCause
+
+    def sentence(self) -> str:
+        text = "Could not check for a cycle of waits"
+        if self.why is UncheckedCause.TIMED_OUT:
+            return f"{text}: reading its waiters' keys timed out."
+        return f"{text}: this etcd user may not read its waiters' keys."
+
+
 class NeedsHow(RefusalReason, frozen=True, tag="needs-how"):
     """Base class of the targets for which neither write is safe enough to be the default."""
 

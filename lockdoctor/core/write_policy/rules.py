@@ -32,7 +32,7 @@ from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, LOCK_LEAKS, VerdictKind
 from lockdoctor.core.write_policy import reasons
-from lockdoctor.core.write_policy.facts import Facts, OtherKey, Role, TreatFacts
+from lockdoctor.core.write_policy.facts import CycleFound, Facts, OtherKey, Role, TreatFacts
 from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 
@@ -337,12 +337,15 @@ def holder_has_queued(facts: Facts, request: Request) -> Risk:
 
 def in_young_cycle(facts: Facts, request: Request) -> Risk:
     """
-    `--how` is given, and the lock is in a cycle of retries, or one that is too young for a verdict.
+    `--how` is given, and the lock is in a young or retried cycle, or could not be checked.
 
     Without --how, write.py deals with every cycle.
     """
-    is_risk = facts.has_cycle_partner and not facts.is_in_cycle and request.action is not None
-    return reasons.InCycle(facts.verdict, facts.status) if is_risk else None
+    if facts.is_in_cycle or request.action is None:
+        return None
+    if isinstance(facts.cycle_search, CycleFound):
+        return reasons.InCycle(facts.verdict, facts.status)
+    return facts.cycle_search
 
 
 def waits_unseen(facts: Facts, _: Request) -> Risk:

@@ -60,14 +60,12 @@ class Case(NamedTuple):
 
     @property
     def is_in_cycle(self) -> bool:
-        """Whether a selected hold waits for itself, or is in a cycle of several sessions."""
+        """Whether a selected hold waits for itself, or may be in a cycle of several sessions."""
         # A prompt asks "leak or deadlock" only about a lock that the cycle waits for. A script is
         # also kept from its session's other locks.
         is_script = self.request.caller is not Caller.PROMPT
         return any(key.role is Role.SELF_WAIT for key in self.lease.other_keys) or any(
-            facts.is_in_cycle
-            or facts.has_cycle_partner
-            or (facts.is_wait_mutual if is_script else facts.may_hide_cycle)
+            facts.is_in_cycle or facts.cycle_search or (is_script and facts.is_wait_mutual)
             for facts in self.selected
         )
 
@@ -87,7 +85,9 @@ def choose_write(selected: Sequence[Facts], lease: LeaseFacts, request: Request)
     reason = row.explain(case) if row.explain else None
     is_hidden = any(found.hides_other_reasons for found in write.reasons)
     if reason and outcome is Outcome.REFUSE and not is_hidden:
-        write = write._replace(reasons=(*write.reasons, reason))
+        search = selected[0].cycle_search
+        unchecked = [search] if isinstance(search, reasons.CycleUnchecked) else []
+        write = write._replace(reasons=(*write.reasons, *unchecked, reason))
     write = write._replace(outcome=max(write.outcome, outcome))
     if row.action is Action.REVOKE or selected[0].lease_id == NO_LEASE:
         is_proven = row.fits is own_lease and not selected[0].has_lease_per_hold
@@ -132,7 +132,7 @@ def asks_about_each_lock(outcome: Outcome, selected: Sequence[Facts], request: R
     A leak and a job can share a session, so one answer must not free both. But a revoke ends them
     together anyway, and named locks were chosen one by one, unless they were copied from a cycle.
     """
-    is_in_cycle = any(facts.is_in_cycle or facts.has_cycle_partner for facts in selected)
+    is_in_cycle = any(facts.is_in_cycle or facts.cycle_search for facts in selected)
     is_chosen = request.is_named and not is_in_cycle
     return outcome is Outcome.ASK and request.action in {None, Action.RELEASE} and not is_chosen
 
@@ -186,7 +186,7 @@ def own_lease(case: Case) -> bool:
 
 
 def hold_in_cycle(case: Case) -> bool:
-    """The hold is in a cycle of waits or retries, however young, or the role may hide one."""
+    """The hold is in a cycle of waits or retries, however young, or could not be checked."""
     return case.is_in_cycle
 
 

@@ -8,6 +8,7 @@ from lockdoctor.core.write_policy.reasons import (
     AgeUnknown,
     AlarmForbids,
     CycleNeedsHow,
+    CycleUnchecked,
     DeclaredElsewhere,
     FewKeepalives,
     ForeignLimit,
@@ -48,6 +49,7 @@ from lockdoctor.core.write_policy.reasons import (
     TooManyKeys,
     TooYoung,
     TreatSkip,
+    UncheckedCause,
     UnselectedKeys,
     WaitsUnseen,
 )
@@ -113,6 +115,7 @@ REASONS: tuple[RefusalReason, ...] = (
     InCycle(VerdictKind.DEADLOCK, "deadlock"),
     LeaseNotForced((b"/my-lock/orders", b"/election")),
     CycleNeedsHow(may_revoke=True),
+    *map(CycleUnchecked, UncheckedCause),
     LeaderNeedsHow(may_revoke=True),
     LeaseNeedsHow(may_revoke=False),
     NamedLikeLeader(),

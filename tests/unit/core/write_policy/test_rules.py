@@ -12,7 +12,14 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.write_policy import reasons, rules
-from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, Role, TreatFacts
+from lockdoctor.core.write_policy.facts import (
+    CycleFound,
+    Facts,
+    LeaseFacts,
+    OtherKey,
+    Role,
+    TreatFacts,
+)
 from lockdoctor.core.write_policy.reasons import NotTreated, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 from lockdoctor.core.write_policy.rules import KEY_RULES, SESSION_RULES, Outcome, decide
@@ -91,7 +98,7 @@ KEY_CASES = {
     "age_unknown": ({**PENDING, "may_be_over_limit": True}, {}, ASKED_BY_NAME, {}),
     "in_cycle": ({"is_in_cycle": True}, {}, OFFERED, {}),
     "in_young_cycle": (
-        {"has_cycle_partner": True},
+        {"cycle_search": CycleFound({})},
         {"action": Action.RELEASE},
         "allow allow ask refuse",
         {"is_wait_mutual": True},

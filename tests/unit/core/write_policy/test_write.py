@@ -9,7 +9,8 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy import write as policy
-from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, Role
+from lockdoctor.core.write_policy.facts import CycleFound, Facts, LeaseFacts, OtherKey, Role
+from lockdoctor.core.write_policy.reasons import CycleUnchecked, UncheckedCause
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.core.write_policy.rules import ASK, OK, REFUSE, Outcome
 from lockdoctor.core.write_policy.write import DEFAULT_WRITES, PROMPT_ONLY, choose_write
@@ -19,6 +20,7 @@ LEAK = Facts(
     key=b"/l/job/7", lock=b"/l/job", lease_id=LEASE, verdict=VerdictKind.LEAKED_LOCK, is_proven=True
 )
 REGISTRATION = OtherKey(b"/services/web-1", is_outside=True)
+CYCLE = CycleFound({})
 COMPANION = OtherKey(b"/l/job/holders", is_outside=False, role=Role.COMPANION)
 WAIT = OtherKey(b"/l/mail/7", is_outside=False, role=Role.WAIT)
 SELF_WAIT, JOB, SHORT_JOB, LEADER, PRODUCT = (
@@ -40,7 +42,7 @@ def leak(**facts):
 
 
 def in_cycle(*others, expected="leak or deadlock", **facts):
-    return leak(has_cycle_partner=True, **facts), a_lease(*others), BY_NAME, expected, "refuse"
+    return leak(cycle_search=CYCLE, **facts), a_lease(*others), BY_NAME, expected, "refuse"
 
 
 CASES = {
@@ -194,8 +196,9 @@ LEASES = st.builds(
     st.lists(st.sampled_from([REGISTRATION, COMPANION, WAIT]), unique=True),
     st.sampled_from([None, 1, 2]),
 ) | st.just(LeaseFacts(key_count=None))
-FLAGS = ("is_election", "has_lease_per_hold", "is_shared_in_source", "has_cycle_partner")
-HOLDS = st.builds(leak, **dict.fromkeys(FLAGS, st.booleans()))
+FLAGS = ("is_election", "has_lease_per_hold", "is_shared_in_source")
+SEARCHES = st.sampled_from([None, CYCLE, CycleUnchecked(UncheckedCause.TIMED_OUT)])
+HOLDS = st.builds(leak, cycle_search=SEARCHES, **dict.fromkeys(FLAGS, st.booleans()))
 
 
 @given(HOLDS, LEASES, st.sampled_from(Caller), st.booleans(), st.booleans())

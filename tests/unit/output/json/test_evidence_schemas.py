@@ -116,6 +116,7 @@ REASONS = {
     "not-found",
     "not-judged",
     "needs-how",
+    "cycle-unchecked",
     "waits-unseen",
     "named-like-leader",
     "not-over-limit",

@@ -146,11 +146,12 @@ def test_role_that_cannot_list_keys_is_warned_of_the_deadlock_and_told_its_cure(
     assert "To end the session, use an etcd user that may read and write its keys." in screen
 
 
-def test_role_that_cannot_list_keys_frees_an_ordinary_leak_by_its_name(incident):
+@pytest.mark.parametrize("hidden", ["holder", "waiter"])
+def test_role_that_cannot_list_one_session_frees_an_ordinary_leak_by_its_name(incident, hidden):
     holder, waiter = incident.lock(A), incident.cluster.session(15)
     incident.cluster.put(b"/services/web", b"up", holder)
     keep_retrying(incident, A, waiter)
-    incident.cluster.attached_keys_denied = True
+    incident.cluster.unlisted_leases.add(holder if hidden == "holder" else waiter)
     (step,) = revoke_steps(incident.run("scan /shop/"))
 
     screen = incident.run(step, f"{A}\n")
@@ -168,7 +169,7 @@ def test_cycle_that_the_role_hides_is_ended_in_one_write(incident, monkeypatch):
     screen = incident.run(f"revoke {A}", "deadlock\n")
 
     assert (steps, incident.cluster.lease_ids) == (["revoke"], {winner})
-    assert "It may be in a cycle of waits." in unwrapped(screen)
+    assert "Could not check for a cycle of waits" in unwrapped(screen)
 
 
 @pytest.mark.parametrize("names", [(A, B), (B, A)])
