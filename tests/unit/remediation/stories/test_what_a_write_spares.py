@@ -1,4 +1,4 @@
-"""The facts that decide whether a write may go beyond the lock's key, each with its nearest case."""
+"""The facts that decide what a write may delete, each beside its nearest case."""
 
 import pytest
 
