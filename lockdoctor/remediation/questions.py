@@ -67,6 +67,8 @@ def group_targets(plan: RevokePlan) -> list[Sequence[Target]]:
     """
     Return the targets of each question: the selected ones together, then each offered lock.
 
+    A selected lock in a cycle gets its own question too, so that one answer frees only one of them.
+
     Offered keyless leases have no names to type, so those with the same verdict and process share a
     question. The user can then revoke the few leaked sessions, and keep a large pool of idle ones.
     """
@@ -74,8 +76,10 @@ def group_targets(plan: RevokePlan) -> list[Sequence[Target]]:
     for target in plan.offered:
         if not target.approved_holds:
             keyless[target.verdict, target.process].append(target)
+    together = [target for target in plan.targets if not target.cycle]
+    in_cycles = ([target] for target in plan.targets if target.cycle)
     locks = ([target] for target in plan.offered if target.approved_holds)
-    return [*filter(None, [plan.targets]), *locks, *keyless.values()]
+    return [*filter(None, [together]), *in_cycles, *locks, *keyless.values()]
 
 
 def build_question(

@@ -86,6 +86,7 @@ from lockdoctor.remediation.plan.model import (
     RevokePlan,
     Target,
 )
+from lockdoctor.remediation.questions import group_targets
 
 MAX_REFUSALS = 10
 MAX_KEYS = 10
@@ -119,7 +120,8 @@ def render_revoke_plan(
     """
     targets = (*plan.targets, *plan.offered)
     # The question about several selected targets has room only for what it does to them.
-    together = [it for it in plan.targets if it.approved_holds] if plan.targets[1:] else []
+    shared = (group for group in group_targets(plan) if group[1:])
+    together = [target for group in shared for target in group if target.approved_holds]
     unasked = together if will_prompt else targets
     is_alone = not targets[1:]
     if targets:

@@ -31,6 +31,12 @@ def keep_retrying(incident, name, session):
         cluster.at(cluster.now + ATTEMPT_S, give_up)
 
 
+def keep_trying(incident, name, session):
+    """Call TryLock every 2s."""
+    incident.job(name, session)
+    incident.cluster.at(incident.cluster.now + 2, lambda: keep_trying(incident, name, session))
+
+
 def deadlock_replicas(incident, *, is_registered=True, leader=None):
     """Let two replicas retry each other's lock. `leader` is the index of the one that leads."""
     cluster = incident.cluster
@@ -282,6 +288,20 @@ def test_confirming_one_lock_of_a_cycle_skips_the_other(incident, flags, typed, 
     assert "one lock of a cycle. Scan again." in unwrapped(screen)
 
 
+@pytest.mark.parametrize("flags", ["--force", "--verdict blocking", "--max-hold 1s"])
+@pytest.mark.parametrize("is_cycle", [False, True])
+def test_one_answer_frees_two_named_locks_only_if_they_are_in_no_cycle(incident, flags, is_cycle):
+    first, second = incident.lock(A), incident.lock(B)
+    for name, session in ((B, first), (A, second)):
+        keep_trying(incident, name, session if is_cycle else incident.cluster.session(15))
+    incident.cluster.clock.advance(5)
+
+    screen = incident.run(f"revoke {A} {B} --how release {flags}", f"2\n{A}\n{B}\n")
+
+    assert keys_of(incident) == ({f"{B}/{second:x}"} if is_cycle else set())
+    assert ("one lock of a cycle. Scan again." in unwrapped(screen)) is is_cycle
+
+
 def test_leaks_whose_cycle_only_the_planner_finds_get_a_question_each(incident):
     """With --how release, one answer for both would free two holds that may each be healthy."""
     session, other = incident.lock(A), incident.lock("/other/b")
@@ -351,12 +371,11 @@ def test_session_is_spared_if_the_only_other_hold_of_its_cycle_is_released(incid
     assert (session in incident.cluster.lease_ids, f"{B} has ended" in screen) == (True, True)
 
 
-@pytest.mark.parametrize(("flags", "typed"), [("", "2\n"), ("--yes", None)])
-def test_revoking_both_locks_of_a_deadlock_ends_only_one_session(incident, flags, typed):
+def test_script_that_revokes_both_locks_of_a_deadlock_ends_only_one_session(incident):
     first, second = incident.lock(A), incident.lock(B)
     incident.lock(B, first), incident.lock(A, second)
 
-    incident.run(f"revoke {A} {B} --how revoke --force {flags}", typed)
+    incident.run(f"revoke {A} {B} --how revoke --force --yes")
 
     assert (incident.status, len(incident.cluster.lease_ids)) == (1, 1)
 
