@@ -25,6 +25,14 @@ MIN_IN_FLIGHT, MAX_IN_FLIGHT = 2, 256
 
 INITIAL_IN_FLIGHT = 16
 
+MIN_REFILL = 32
+"""
+More lookups are sent once this many have been answered, or half of a smaller window.
+
+Sending one for each response would wake both sides for single lookups. With 16 to 64 in flight,
+that costs lockdoctor and etcd up to a third more CPU time.
+"""
+
 WINDOW_STEP = 8
 
 BACKOFF_FACTOR = 0.5
@@ -94,6 +102,11 @@ class ConcurrencyLimit:
         self._rounds = 0
         self._was_slow = False
         self._begin_round()
+
+    def available(self, in_flight: int) -> int:
+        """Return how many more lookups may be sent now: enough for a burst, or 0."""
+        room = self.size - in_flight
+        return room if room >= min(MIN_REFILL, self.size / 2) else 0
 
     def record_response(self, took_s: float, busy_s: float = 0.0, *, was_full: bool) -> None:
         """

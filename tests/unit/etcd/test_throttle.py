@@ -102,6 +102,17 @@ def test_own_work_does_not_make_a_distant_member_seem_near() -> None:
     assert answer(window, 0.05, 10) == MAX_IN_FLIGHT
 
 
+@pytest.mark.parametrize(
+    ("size", "in_flight", "expected"),
+    [(2, 1, 1), (16, 9, 0), (16, 8, 8), (256, 225, 0), (256, 224, 32), (16, 20, 0)],
+)
+def test_window_is_refilled_only_in_bursts(size: int, in_flight: int, expected: int) -> None:
+    window = ConcurrencyLimit()
+    window.size = size
+
+    assert window.available(in_flight) == expected
+
+
 def test_unused_limit_does_not_grow() -> None:
     """If the rate limiter allows fewer requests, the member's capacity is unknown."""
     window = ConcurrencyLimit()

@@ -111,6 +111,37 @@ def test_concurrency_drops_while_responses_are_slow_and_recovers() -> None:
     assert max(outstanding[8000:]) == MAX_IN_FLIGHT
 
 
+def test_responses_that_arrive_one_by_one_are_followed_by_bursts() -> None:
+    """A burst for each response would cost both lockdoctor and etcd much more CPU time."""
+    lookups, clock = 2000, FakeClock()
+
+    class Serial(ScriptedConnection):
+        """A member that answers one lookup each millisecond."""
+
+        bursts = 0
+        free_at = 0.0
+
+        def bind(self, *_: Any) -> Callable[[Any], Any]:  # type: ignore[override]  # as above
+            self.bursts += 1
+            return super().bind()
+
+        async def _respond(self, request: Any) -> Any:
+            self.free_at = max(self.free_at, clock.now()) + 0.001
+            self.answers_in_s = self.free_at - clock.now()
+            return await super()._respond(request)
+
+    connection = Serial(clock, {})
+
+    async def scenario() -> list[Any]:
+        answers = LeaseReader(connection, clock, 1e9).read(
+            map(LeaseId, range(lookups)), with_keys=False
+        )
+        return [answer async for answer in answers]
+
+    assert len(run(scenario())) == lookups
+    assert connection.bursts < lookups / 3
+
+
 def test_own_work_on_other_lookups_does_not_hold_concurrency_back() -> None:
     """Sending a full window takes 51ms, which would be far too slow a response from etcd."""
     delay_s = 0.0002
