@@ -1,5 +1,5 @@
 """
-Hides the Python and Java syntax that derails tree-sitter's grammars. No offset moves.
+Hides the Python and Java syntax that confuses tree-sitter's grammars. No offset moves.
 
 The grammars also lack `lazy import`, `import module` and more, but lose only the unknown word.
 """
