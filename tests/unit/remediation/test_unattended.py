@@ -334,3 +334,25 @@ def test_stop_request_finishes_the_current_target_and_skips_the_rest() -> None:
         assert (await treated(fixture, report=cut)).action_count == 0
 
     run_remediation_scenario(scenario)
+
+
+def test_keepalive_still_counts_after_refusals_have_made_room_to_sample_another_lease() -> None:
+
+    async def scenario(fixture: RemediationFixture) -> None:
+        refused = [fixture.leak(b"/l/a"), fixture.leak(b"/l/b")]
+        early, _, late = (fixture.leak(name) for name in (b"/l/c", b"/l/d", b"/l/e"))
+        for lease in refused:
+            fixture.cluster.put(b"/config/%x" % lease, b"", lease)
+        report = await a_report(fixture)
+        inferred = with_inferred_renewals(report).all_locks
+        locks = (
+            unseen if seen.lock.holder.lease_id in {early, late} else seen
+            for seen, unseen in zip(report.all_locks, inferred, strict=True)
+        )
+        policy = a_policy(how=Action.REVOKE, max_per_run=3)
+
+        await treated(fixture, policy, replace(report, lock_groups=tuple(locks)))
+
+        assert fixture.leases == set(refused)
+
+    run_remediation_scenario(scenario)

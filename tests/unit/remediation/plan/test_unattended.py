@@ -337,3 +337,16 @@ def test_lock_that_the_policy_calls_a_leader_is_never_chosen():
 
     assert choose_locks_to_release(report, a_policy(a_remediation_rule()), (), {HOLDER}).chosen
     assert not choose_locks_to_release(report, policy, (), {HOLDER}).chosen
+
+
+def test_runs_until_the_end_of_a_cycle_do_not_count():
+    unblocked = replace(a_leak(runs=5), last_cycle_run=2)
+
+    assert choice(unblocked, min_runs=3).chosen
+    assert why(choice(unblocked, min_runs=4)) == [TreatSkip.IN_TOO_FEW_RUNS]
+
+
+def test_lease_without_samples_has_shown_no_keepalive():
+    result = choice(replace(a_leak(), traces={}))
+
+    assert (why(result), pick_leases_to_sample(result)) == ([TreatSkip.RENEWAL_UNSEEN], ())
