@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.config.file import Config
 from lockdoctor.core.locks.policy import ConfigTable, Thresholds
 from lockdoctor.errors import ConfigError
@@ -15,10 +14,10 @@ from lockdoctor.runtime.terminal import should_use_color
 from lockdoctor.scan.prepare import build_scan_request, prepare_run, resolve_connection_settings
 from lockdoctor.scan.request import ScanMode
 
-PROD = ConnectionValues(endpoints=("prod:1",), cacert="prod.pem")
+PROD = {"endpoints": ("prod:1",), "cacert": "prod.pem"}
 FILE = Config(
     file=Path("lockdoctor.toml"),
-    connection=ConnectionValues(endpoints=("file:1",), cacert="file.pem"),
+    connection={"endpoints": ("file:1",), "cacert": "file.pem"},
     clusters={"prod": PROD},
     tables=(ConfigTable(b"/jobs/", {"max_hold_s": 60, "max_wait_s": 61}),),
 )
