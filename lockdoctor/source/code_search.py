@@ -11,7 +11,6 @@ from lockdoctor.core.evidence.leads import CodeMentions
 from lockdoctor.core.formatting import count
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId, Recipe
 from lockdoctor.core.report.code_list import CodeList, IdentifierPlaces, ListedPlace
-from lockdoctor.lint.source_files import may_belong_to
 from lockdoctor.source.by_identifier.isolation import OUT_OF_TIME
 from lockdoctor.source.by_identifier.parsing import ParsedSource, parse_source
 from lockdoctor.source.by_lint.call_list import list_lock_places
@@ -37,7 +36,7 @@ class WantedLock(NamedTuple):
     @classmethod
     def by_name(cls, lock: Lock, holder: Holder, callers: Iterable[CallerSite]) -> WantedLock:
         """Return a lock that is no suspect. It gets lint's calls, but no fix and no evidence."""
-        own = [site for site in callers if may_belong_to(site.place.file, holder.language)]
+        own = [site for site in callers if holder.may_contain(site.place.file)]
         matches = match_name(lock, own)
         is_answered = lock.recipe is Recipe.GO_MUTEX and matches.is_name_spelled
         listed = CodeList().with_places(list_lock_places(matches))

@@ -129,7 +129,7 @@ class Source:
     def _describe_lock(
         self, lock: LockReport, verdict: Verdict | None, report: Report
     ) -> WantedLock:
-        holder = find_holder(lock, report)
+        holder = find_holder(lock, report, self._owners)
         if verdict is None:
             return WantedLock.by_name(lock.lock, holder, self._callers)
         return WantedLock(

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
-from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file
+from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
 
 MAX_SEARCH_S = 15
 """
@@ -42,6 +42,13 @@ class Holder(NamedTuple):
     language: str = ""
     script: str = ""
     """Its script, module or main class, such as `jobs.py`, `app.jobs` or `com.acme.Jobs`."""
+    foreign_packages: frozenset[str] = frozenset()
+    """The directories of the Go packages that only the source's other programs import."""
+
+    def may_contain(self, path: str) -> bool:
+        """Return whether a file can be a part of the holder's program."""
+        is_foreign = path.endswith(".go") and path.rpartition("/")[0] in self.foreign_packages
+        return may_belong_to(path, self.language) and not is_foreign
 
     def runs(self, path: str) -> bool:
         """Return whether a file is that script, module or class."""

@@ -18,6 +18,8 @@ _EXPOSED_MUTEX = re.compile(
     rb"(?m)(?:\) \(?(?:\w+ )?|^\s*(?:[A-Z]\w*\s+)?|\{ ?)\*concurrency\.Mutex\b"
 )
 """A Mutex that other packages can get: a result, or an embedded or exported field."""
+_IMPORT = re.compile(rb'\n(?:import |[ \t]+)(?:[\w.]+ +)?"([^"\n]+)"')
+"""Matches every import as gofmt writes it, and a few other strings, without parsing the file."""
 _TEST_DOUBLE = re.compile(r"(?i)mock|fake|stub")
 
 
@@ -76,6 +78,17 @@ class Module:
         """Return the package that a file imports by this name, unless it is outside the module."""
         path = self.import_path(file, name)
         return None if path is None or file.is_etcd_import(name) else self._resolve_import(path)
+
+    def list_dependencies(self, package: Package) -> set[Package]:
+        """Return a package, and those of the module that it imports, directly or not."""
+        found, todo = {package}, [package]
+        while todo:
+            files = (file for file in todo.pop().files if not file.is_test)
+            paths = {path for file in files for path in _IMPORT.findall(file.source)}
+            imported = set(filter(None, map(self._resolve_import, map(os.fsdecode, paths))))
+            todo += imported - found
+            found |= imported
+        return found
 
     def _resolve_import(self, path: str) -> Package | None:
         if path not in self._imported:

@@ -66,7 +66,7 @@ class IdentifierSearch:
         self._tree = SourceTree(root)
         self._words = {word for name in names for word in Name(name, 0).words}
         self._mentioning = mentioning
-        self._skipped_files = 0
+        self._skipped_files: set[str] = set()
         self._results: dict[Hashable, IdentifierPlaces] = {}
         self._read = cache(_read_file)
         self._load = cache(self._load_language)
@@ -88,7 +88,7 @@ class IdentifierSearch:
                 found += finder.find_acquirers(name, found)
             scripts = list(filter(holder.runs, self._tree.program_paths))
             places = self._list_ranked(rank_acquirers(found, name, scripts), name, holder)
-            self._results[key] = replace(places, skipped_files=self._skipped_files)
+            self._results[key] = replace(places, skipped_files=len(self._skipped_files))
         return self._results[key]
 
     def _list_ranked(
@@ -101,7 +101,7 @@ class IdentifierSearch:
         if not helper:
             return IdentifierPlaces()
         reached_bytes = acquirers[0].reached_bytes if acquirers else 0
-        finder = self._load(helper[0].function.file.grammar.language)
+        finder = self._load(helper[0].function.file.grammar.language, holder.foreign_packages)
         users = finder.find_users(helper, name)
         start = max(reached_bytes, name.namespace_bytes)
         files = {user.function.file for user in users}
@@ -129,9 +129,8 @@ class IdentifierSearch:
         return find_function(file.find_node(max(0, end - 1), end)).label
 
     def _list_finders(self, holder: Holder) -> list[AcquirerFinder]:
-        return [
-            self._load(language) for language in self._paths if holder.language in {"", language}
-        ]
+        languages = (language for language in self._paths if holder.language in {"", language})
+        return [self._load(language, holder.foreign_packages) for language in languages]
 
     @cached_property
     def _paths(self) -> dict[str, list[str]]:
@@ -142,10 +141,11 @@ class IdentifierSearch:
                 by_language[grammar.language].append(path)
         return by_language
 
-    def _load_language(self, language: str) -> AcquirerFinder:
-        paths = self._paths[language]
+    def _load_language(self, language: str, foreign_packages: frozenset[str]) -> AcquirerFinder:
+        program = Holder(foreign_packages=foreign_packages)
+        paths = list(filter(program.may_contain, self._paths[language]))
         kept = self._select_within_memory({path: measure_file(path) for path in paths})
-        self._skipped_files += len(paths) - len(kept)
+        self._skipped_files.update(set(paths).difference(kept))
         return AcquirerFinder(Project(filter(None, map(self._read, sorted(kept))), self._words))
 
     def _select_within_memory(self, sizes: Mapping[str, int]) -> list[str]:

@@ -36,7 +36,6 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.lint.findings import Violation
 from lockdoctor.lint.lock_names.name_patterns import constant
-from lockdoctor.lint.source_files import may_belong_to
 from lockdoctor.processes.local.script_name import language_of_program
 from lockdoctor.source.by_lint.call_list import (
     list_lock_code,
@@ -69,9 +68,17 @@ MIN_RELEASES = 3
 """After this many releases, assume that a lock is not meant to be held for a process's lifetime."""
 
 
-def find_holder(lock: LockReport, report: Report) -> Holder:
-    """Return the holder's language and script, as far as any run has found its process."""
+def find_holder(lock: LockReport, report: Report, owners: Owners | None) -> Holder:
+    """Return the holder's language and program, as far as any run has found its process."""
     lease = lock.lock.keys[0].lease_id if lock.lock.keys else NO_LEASE
+    holder = _identify_process(lease, report)
+    owner = owners.find(lease) if owners else None
+    if owners and owner and isinstance(program := owners.match_program(owner), Program):
+        return holder._replace(foreign_packages=program.foreign_packages)
+    return holder
+
+
+def _identify_process(lease: LeaseId, report: Report) -> Holder:
     for process in report.local_processes or ():
         if lease in process.leases:  # read from the memory of a Go client
             return Holder() if process.is_etcdctl else Holder("Go")
@@ -212,8 +219,8 @@ class _ReportTracer:
         if owner is not None:
             traced, answer = self._trace_holder(lock, verdict, owner, holder.lease_id)
         callers = self._select_callers(owner, holder.lease_id)
-        if language := find_holder(lock, self._report).language:
-            callers = [site for site in callers if may_belong_to(site.place.file, language)]
+        process = find_holder(lock, self._report, self._owners)
+        callers = [site for site in callers if process.may_contain(site.place.file)]
         matches = match_name(lock.lock, callers)
         leads = _find_leads(lock, verdict, matches, answer)
         # Avoid duplicates: the history may already have added the same shared-session evidence.

@@ -47,6 +47,8 @@ class Program:
     other_leaks: tuple[Violation, ...]
     files: Mapping[str, FileOutline]
     go_paths: Sequence[str] = ()
+    foreign_packages: frozenset[str] = frozenset()
+    """The directories that only the source's other programs import."""
     _sites_by_frame: dict[Frame, list[SessionSite]] = field(default_factory=dict)
     _own_frames: dict[Frame, CodePlace | None] = field(default_factory=dict)
 
@@ -168,12 +170,16 @@ def match_stacks(source: SessionMap, frames: Iterable[Frame]) -> Program | CodeD
 
 def _select_program(source: SessionMap, directories: set[str]) -> Program:
     paths = {path for path in source.files if dirname(path) in directories}
+    # Imports decide, since an executable shows no package whose functions were all inlined.
+    own = [source.programs[name] for name in directories & source.programs.keys()]
+    foreign = frozenset().union(*source.programs.values()).difference(*own) if own else frozenset()
     return Program(
         tuple(site for site in source.sites if site.place.file in paths),
         tuple(site for site in source.callers if site.place.file in paths),
         tuple(leak for leak in source.other_leaks if leak.place.file in paths),
         source.files,
         source.go_paths,
+        foreign,
     )
 
 

@@ -123,6 +123,8 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     """Whether a finding's call can run many times. Its callers are searched only on demand."""
     files: Mapping[str, FileOutline] = {}
     """By path: the files of every `package main`, and of those that use sessions or locks."""
+    programs: Mapping[str, frozenset[str]] = {}
+    """By the directory of each `package main`: the directories of all the program's packages."""
     go_paths: tuple[str, ...] = ()
     """The paths of all Go files."""
     functions: Mapping[str, Sequence[FunctionSpan]] = {}

@@ -1,16 +1,18 @@
 """Analyzes the directory of --source: where it creates sessions, and where it acquires locks."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
+from posixpath import dirname
 
 from msgspec.structs import replace
 
 from lockdoctor.lint.engine import TOO_DEEP, Analysis, analyze_sources
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, LintRule, Violation
+from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.repetition import may_repeat
 from lockdoctor.lint.source_files import Source
 from lockdoctor.source.by_lint.caller_sites import LockCallers
-from lockdoctor.source.by_lint.session_map import FunctionSpan, SessionMap
+from lockdoctor.source.by_lint.session_map import FileOutline, FunctionSpan, SessionMap
 from lockdoctor.source.by_lint.session_sites import find_session_sites, outline_files
 
 
@@ -49,10 +51,21 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
         helpers=frozenset(callers.list_helpers()),
         other_leaks=tuple(leak for leak in leaks if leak.function_id not in with_site),
         files=files,
+        programs=_map_programs(analysis.module, files),
         go_paths=tuple(
             file.path for package in analysis.module.packages.values() for file in package.files
         ),
     )
+
+
+def _map_programs(module: Module, files: Mapping[str, FileOutline]) -> dict[str, frozenset[str]]:
+    directories = {package: dirname(package.files[0].path) for package in module.packages.values()}
+    mains = {dirname(path) for path, file in files.items() if file.is_main}
+    return {
+        directory: frozenset(directories[it] for it in module.list_dependencies(package))
+        for package, directory in directories.items()
+        if directory in mains
+    }
 
 
 def _is_repeated(analysis: Analysis, leak: Violation) -> bool:

@@ -7,7 +7,7 @@ Nothing here shows that a line acquires the lock, so a result is only a mention.
 import bisect
 import os
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, cached_property
 from itertools import chain, takewhile
@@ -338,8 +338,8 @@ class _Search:
     tree: SourceTree
     texts: set[bytes]
     holders: Collection[Holder]
-    hits: dict[bytes, dict[str, list[_Hit]]] = field(default_factory=dict)
-    """For each text, the best lines in each language, and in each script of a holder."""
+    hits: dict[bytes, dict[Hashable, list[_Hit]]] = field(default_factory=dict)
+    """For each text, the best lines in each language, and in each holder's script and program."""
     uses: dict[_Hit, list[_Hit]] = field(default_factory=dict)
     """For each line that defines a constant, the lines that use it."""
     program_files: list[str] = field(default_factory=list)
@@ -378,7 +378,8 @@ class _Search:
             self.program_files.append(path)
         if self._shortest[_MAX_FILTER_TEXTS:] or any(text in content for text in self._shortest):
             for text, hit in self._find_lines(content, path, is_secondary=is_secondary):
-                group = path if any(holder.runs(path) for holder in self.holders) else language
+                kind = path if any(holder.runs(path) for holder in self.holders) else language
+                group = kind, *(holder.may_contain(path) for holder in self.holders)
                 groups = self.hits.setdefault(text, {})
                 groups[group] = _keep_best([*groups.get(group, ()), hit], Holder())
 
@@ -475,6 +476,6 @@ def _keep_best(hits: Iterable[_Hit], holder: Holder) -> list[_Hit]:
     """Return as many hits as `show` lists, each on a line of its own."""
     by_line: dict[tuple[str, int], _Hit] = {}
     for hit in sorted(hits, key=lambda hit: (hit.rank(holder), hit.file, hit.line)):
-        if may_belong_to(hit.file, holder.language):
+        if holder.may_contain(hit.file):
             by_line.setdefault((hit.file, hit.line), hit)
     return list(by_line.values())[:MAX_DETAILED_PLACES]

@@ -1,0 +1,90 @@
+"""A known Go holder rules out the code of the other programs in its module."""
+
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess
+from tests.support.factories.report_examples import a_leak
+from tests.support.factories.reports import a_report
+from tests.support.source import add_source
+
+MODULE = "example.com/plant"
+PROGRAMS = ("intake", "mixer", "packer")
+FUNCTION_LINE = 3
+
+FOUND_BY = {
+    "lint": (
+        'import "go.etcd.io/etcd/client/v3/concurrency"\nfunc Run(id string) {\n'
+        '\tm := concurrency.NewMutex(shared, "/plant/bins/"+id)\n'
+        "\tm.Lock(ctx)\n\tdefer m.Unlock(context.Background())\n}\n"
+    ),
+    "identifier": '\nfunc Run(id string) {\n\tdlock.Acquire(ctx, "/plant/bins/"+id)\n}\n',
+    "text": '\nfunc Run(id string) {\n\twork("/plant/bins/" + id)\n}\n',
+}
+"""A package that uses the lock, by the search that finds it."""
+
+
+@pytest.fixture(autouse=True)
+def in_checkout(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(path, text):
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(text)
+
+
+def write_module(code):
+    """Write three programs, each with an internal package that has the code."""
+    write("go.mod", f"module {MODULE}\n")
+    for name in PROGRAMS:
+        main = f'package main\nimport "{MODULE}/internal/{name}"\nfunc main() {{}}\n'
+        write(f"cmd/{name}/main.go", main)
+        write(f"internal/{name}/run.go", f"package {name}\n{code}")
+
+
+def list_files(monkeypatch, program, root=Path()):
+    """Return the files that a scan lists if `program` holds the lock, built with -trimpath."""
+    leak = a_leak(b"/plant/bins/7")
+    leases = frozenset({leak.lock.holder.lease_id})
+    processes = (
+        (LocalProcess(pid=1, program=program, user="app", leases=leases),) if program else ()
+    )
+    functions = [
+        Frame("main.main", f"main.go:{FUNCTION_LINE}", f"{MODULE}/cmd/{program}"),
+        Frame(f"{program}.Run", f"run.go:{FUNCTION_LINE}", f"{MODULE}/internal/{program}"),
+    ]
+    monkeypatch.setattr("lockdoctor.source.by_lint.owners.read_go_functions", lambda _: functions)
+    report = add_source(root, a_report(leak, local_processes=processes))
+    places = report.lock_code[leak.lock.id].places
+    return {str(Path(place.file).relative_to(root)) for place in places}
+
+
+@pytest.mark.parametrize("search", FOUND_BY)
+@pytest.mark.parametrize("is_absolute", [False, True])
+def test_only_the_holders_program_is_listed(search, is_absolute, monkeypatch):
+    write_module(FOUND_BY[search])
+    root = Path.cwd() if is_absolute else Path()
+
+    assert list_files(monkeypatch, "packer", root) == {"internal/packer/run.go"}
+
+
+@pytest.mark.parametrize("search", FOUND_BY)
+def test_every_program_is_listed_if_the_holder_is_unknown(search, monkeypatch):
+    write_module(FOUND_BY[search])
+
+    assert len(list_files(monkeypatch, None)) == len(PROGRAMS)
+
+
+def test_package_that_the_holder_imports_indirectly_or_that_no_program_imports_stays(monkeypatch):
+    write_module(FOUND_BY["identifier"])
+    write(
+        "internal/packer/more.go", f'package packer\nimport (\n\tm "{MODULE}/internal/mixer"\n)\n'
+    )
+    write("internal/packer/a_test.go", f'package packer\nimport "{MODULE}/internal/intake"\n')
+    write("internal/loose/run.go", f"package loose\n{FOUND_BY['identifier']}")
+
+    assert list_files(monkeypatch, "packer") == {
+        f"internal/{name}/run.go" for name in ("packer", "mixer", "loose")
+    }
