@@ -39,7 +39,7 @@ def hide_new_syntax(source: bytes) -> bytes:
         start, end = method.end(), _skip_brackets(source, method.end())
         hidden[start:end] = re.sub(rb"[^\n]", b" ", source[start:end])
     for word in reversed(list(_NEW.finditer(source))):  # an inner call before the outer one
-        arguments = hidden[word.end() : _skip_brackets(source, word.end())]
+        arguments = bytes(hidden[word.end() : _skip_brackets(source, word.end())])
         fitting = (
             stand_in
             for stand_in in _STAND_INS_FOR_NEW
