@@ -19,7 +19,7 @@ from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf import descriptor_pool, message_factory
 
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.core.locks.locks import LockKey
@@ -97,8 +97,7 @@ def build_stub(service: str, channel: Any) -> SimpleNamespace:
 def _bind_method(channel: Any, method: Any) -> Any:
     """Create the callable for one RPC, with the channel's unary_unary, stream_stream, etc."""
     service = method.containing_service
-    descriptor = _SERVICES[service.name].method[method.index]
-    streaming = (descriptor.client_streaming, descriptor.server_streaming)
+    streaming = (method.client_streaming, method.server_streaming)
     factory = getattr(
         channel, "_".join("stream" if is_streaming else "unary" for is_streaming in streaming)
     )
@@ -114,15 +113,6 @@ kv, rpc = (
     sys.modules.get(name) or importlib.import_module(name)
     for name in (f"{PACKAGE}.kv_pb2", f"{PACKAGE}.rpc_pb2")
 )
-
-# Not `method.CopyToProto`, which fails on protobuf's pure Python runtime. Users of etcd3 often
-# select that runtime, because etcd3's import error tells them to.
-_SERVICES = {
-    service.name: service
-    for service in descriptor_pb2.FileDescriptorProto.FromString(
-        rpc.DESCRIPTOR.serialized_pb
-    ).service
-}
 
 MAX_VALUE_BYTES = 4096
 """Values are truncated to this: no recipe needs more, and 100,000 locks must fit in memory."""
