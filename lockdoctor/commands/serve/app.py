@@ -17,6 +17,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
+from lockdoctor.commands.serve.auth import HAS_ACCESS
 from lockdoctor.commands.serve.board import Board
 from lockdoctor.commands.serve.event_stream import EventStreams
 from lockdoctor.commands.serve.metrics import NO_REPORT, render_lag
@@ -221,7 +222,8 @@ class _Handlers:
         """Serve the events as a stream if the client accepts one, otherwise as a JSON list."""
         cluster = self._requested_cluster(request)
         if "text/event-stream" in request.headers.get("accept", ""):
-            return self._streams.response(cluster, request.headers.get("last-event-id"))
+            last_id = request.headers.get("last-event-id")
+            return self._streams.response(cluster, last_id, request.scope[HAS_ACCESS])
         out = io.StringIO()
         write_list("events", map(event_json, self._board.events(cluster)), out)
         return Response(out.getvalue(), media_type=JSON)

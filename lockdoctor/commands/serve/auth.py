@@ -7,7 +7,7 @@ import hmac
 import ipaddress
 import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import bcrypt
 from starlette.datastructures import Headers, MutableHeaders
@@ -32,6 +32,9 @@ DUMMY_HASH = "$2b$10$gqMRFBBYVKHLsNPo7MWzz.i0K/HBjSZv83v05dpvlQGxlW7CwV1lC"
 
 PROBE_PATHS = ("/-/healthy", "/-/ready")
 """The liveness and readiness probes. They need no password, and reveal nothing about locks."""
+
+HAS_ACCESS = "lockdoctor.has_access"
+"""The key in a request's ASGI scope of a function that says whether the client may still read."""
 
 
 def hash_password(password: str) -> str:
@@ -90,17 +93,25 @@ class AccessMiddleware:
         if scope["path"] in PROBE_PATHS:
             await self._app(scope, receive, send)
             return
-        headers = Headers(scope=scope)
+        headers, users = Headers(scope=scope), self.web.users
         responder: ASGIApp = self._app
-        if self.web.users:
-            if not await self._is_authorized(headers.get("authorization", "")):
+        user = None
+        if users:
+            user = await self._authenticate(headers.get("authorization", ""), users)
+            if user is None:
                 realm = {"WWW-Authenticate": 'Basic realm="lockdoctor", charset="UTF-8"'}
                 responder = PlainTextResponse("Authentication required.\n", 401, realm)
         elif self._is_local:
             name = _host_name(headers.get("host", ""))
             if not (_is_local_name(name) or any(name == url.host for url in self._urls)):
                 responder = PlainTextResponse(_unknown_host_message(name), 403)
-        await responder(scope, receive, send)
+
+        def has_access() -> bool:
+            """Return whether the login, or the lack of one, still suffices after any reloads."""
+            return not self.web.users if user is None else self.web.users.get(user) == users[user]
+
+        # An event stream stays open for days, so it has to ask again before it sends more.
+        await responder({**scope, HAS_ACCESS: has_access}, receive, send)
 
     def _with_headers(self, send: Send) -> Send:
         """Wrap an ASGI `send` so that it adds the configured headers to the response."""
@@ -114,18 +125,18 @@ class AccessMiddleware:
 
         return send_with_headers
 
-    async def _is_authorized(self, authorization: str) -> bool:
-        """Verify an Authorization header. An unknown user takes as long as a wrong password."""
+    async def _authenticate(self, authorization: str, users: Mapping[str, str]) -> str | None:
+        """Return a valid header's user. An unknown user takes as long as a wrong password."""
         scheme, _, encoded = authorization.partition(" ")
         try:
             decoded = base64.b64decode(encoded, validate=True) if scheme.lower() == "basic" else b""
         except ValueError:  # not base64, or not even ASCII
-            return False
+            return None
         name, colon, password = decoded.partition(b":")
         if not colon or len(password) > MAX_PASSWORD_BYTES:
-            return False
+            return None
         user = name.decode(errors="replace")
-        hashed = self.web.users.get(user, DUMMY_HASH).encode()
+        hashed = users.get(user, DUMMY_HASH).encode()
         # The cache is keyed by an HMAC, so that it holds no passwords. The key includes the hash,
         # so a reload that changes a password invalidates the old result.
         key = hmac.digest(self._secret, hashed + b"\0" + password, hashlib.sha256)
@@ -137,7 +148,7 @@ class AccessMiddleware:
                     if len(self._password_cache) >= MAX_CACHED_PASSWORD_CHECKS:
                         self._password_cache.clear()
                     self._password_cache[key] = is_match
-        return self._password_cache[key] and user in self.web.users
+        return user if self._password_cache[key] and user in users else None
 
 
 def _password_matches(password: bytes, hashed: bytes) -> bool:

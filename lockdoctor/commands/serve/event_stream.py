@@ -1,7 +1,7 @@
 """Stream lock events to HTTP clients as server-sent events (SSE)."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 from starlette.exceptions import HTTPException
 from starlette.responses import StreamingResponse
@@ -35,23 +35,28 @@ class EventStreams:
         self._board = board
         self._open_count = 0
 
-    def response(self, cluster: str, last_id: str | None) -> StreamingResponse:
+    def response(
+        self, cluster: str, last_id: str | None, has_access: Callable[[], bool]
+    ) -> StreamingResponse:
         """
         Start streaming one cluster's events, or raise HTTP 503 if too many streams are open.
 
         Args:
             last_id: The Last-Event-ID header of a client that is resuming.
+            has_access: Whether the client may still read. A reload can remove its user.
         """
         if self._open_count >= MAX_STREAMS:
             raise HTTPException(
                 503, f"{MAX_STREAMS} clients are already streaming events. Try later."
             )
         after = int(last_id[:MAX_EVENT_ID_DIGITS]) if last_id and last_id.isdecimal() else None
-        stream = self._stream(cluster, after)
+        stream = self._stream(cluster, after, has_access)
         return StreamingResponse(stream, media_type="text/event-stream", headers=STREAM_HEADERS)
 
-    async def _stream(self, cluster: str, after: int | None) -> AsyncIterator[str]:
-        """Yield SSE messages until the server shuts down or a reload removes the cluster."""
+    async def _stream(
+        self, cluster: str, after: int | None, has_access: Callable[[], bool]
+    ) -> AsyncIterator[str]:
+        """Yield SSE messages until shutdown, or until a reload removes the cluster or the login."""
         board = self._board
         # -1 matches no board version, so a resuming client is caught up immediately.
         seen_version = -1 if after is not None else board.version
@@ -59,7 +64,7 @@ class EventStreams:
         self._open_count += 1
         try:
             yield "retry: 2000\n\n"
-            while not board.is_closed and cluster in board.live_states:
+            while not board.is_closed and cluster in board.live_states and has_access():
                 if seen_version != board.version:
                     seen_version = board.version
                     messages = _format_updates(board, cluster, after)

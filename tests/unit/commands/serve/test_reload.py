@@ -1,16 +1,21 @@
 """Reloading --web-config never turns off authentication."""
 
+import http.client
 import ssl
 import time
+from contextlib import closing
 
 import bcrypt
 import pytest
 
 from lockdoctor.commands.serve.web_config import TlsConfig, WebConfig, startup_warnings
 from tests.support.etcd.certificates import Authority
+from tests.support.factories.live_states import an_event
+from tests.support.factories.reports import a_report
 from tests.support.serve.site import RunningSite
 
 HASH = bcrypt.hashpw(b"pw", bcrypt.gensalt(4)).decode()
+OTHER_HASH = bcrypt.hashpw(b"new", bcrypt.gensalt(4)).decode()
 OPS = {"Authorization": "Basic b3BzOnB3"}  # ops:pw
 DEV = {"Authorization": "Basic ZGV2OnB3"}  # dev:pw
 FAILED = "lockdoctor_config_last_reload_successful 0.0"
@@ -81,6 +86,39 @@ def test_reload_replaces_users(web_file):
         wait_until(lambda: site.get("/metrics", **DEV).status == 200)
 
         assert site.get("/metrics", **OPS).status == 401
+
+
+@pytest.mark.foresees_failures
+@pytest.mark.parametrize(
+    ("before", "after", "goes_on"),
+    [
+        (f"ops: {HASH}", f"dev: {HASH}", False),
+        (f"ops: {HASH}", f"dev: {HASH}, ops: {OTHER_HASH}", False),
+        ("", f"dev: {HASH}", False),
+        (f"ops: {HASH}", f"dev: {HASH}, ops: {HASH}", True),
+    ],
+    ids=["user removed", "password changed", "login now required", "another user added"],
+)
+def test_event_stream_ends_with_its_login(web_file, before, after, goes_on):
+    web_file.write_text(f"basic_auth_users: {{{before}}}\n")
+    with RunningSite(web_file=web_file) as site:
+        address = site.url.removeprefix("http://")
+        with closing(http.client.HTTPConnection(address, timeout=60)) as connection:
+            headers = {"Accept": "text/event-stream", **OPS}
+            connection.request("GET", "/api/v1/events", headers=headers)
+            stream = connection.getresponse()
+            assert stream.readline().startswith(b"retry:")
+            web_file.write_text(f"basic_auth_users: {{{after}}}\n")
+            site.reload()
+            wait_until(
+                lambda: (
+                    (site.get("/metrics", **DEV).status, site.get("/metrics").status) == (200, 401)
+                )
+            )
+
+            site.show(a_report(), an_event(number=1))
+
+            assert (b"event: lock\n" in iter(stream.readline, b"")) is goes_on
 
 
 @pytest.mark.foresees_failures
