@@ -3,13 +3,23 @@
 
 const COPIED_MS = 1500;
 
+// The text is kept outside its input, which a live page drops with the last lock. The browser's history has it for Back.
+let filterText = history.state?.filterText ?? "";
+
+function rememberFilter() {
+  history.replaceState({ filterText }, "");
+}
+
 // Hides the rows that lack any word of the filter. A family shows the locks that match.
 function applyFilter() {
   const filter = document.getElementById("filter");
   if (!filter) {
     return;
   }
-  const words = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
+  if (filter.value !== filterText) { // setting it would disturb someone who is typing
+    filter.value = filterText;
+  }
+  const words = filterText.toLowerCase().split(/\s+/).filter(Boolean);
   const matches = (row) => {
     const text = [...row.cells].map((cell) => cell.textContent).join(" ").toLowerCase();
     return words.every((word) => text.includes(word));
@@ -46,6 +56,14 @@ async function copy(button) {
 }
 
 // The listeners are on the document, because a live page replaces its content.
-document.addEventListener("input", applyFilter);
+document.addEventListener("input", (event) => {
+  if (event.target.id === "filter") {
+    filterText = event.target.value;
+    applyFilter();
+    rememberFilter();
+  }
+});
+window.addEventListener("hashchange", rememberFilter); // a link within the page makes a new history entry
 document.addEventListener("click", (event) => event.target.matches("button.copy") && copy(event.target));
 document.documentElement.classList.add("scripted");
+applyFilter();

@@ -242,6 +242,49 @@ def test_page_that_opens_on_an_old_report_is_never_live(browser, site, path) -> 
     assert {state.split(":")[0] for state in browser.js("states")} == {"Stale"}
 
 
+def filter_locks(browser: Browser, site: RunningSite, text: str) -> None:
+    site.show(a_shared_cluster(has_leaks=True))
+    open_live(browser, site.url + "/")
+    browser.js("document.getElementById('filter').focus()")
+    browser.call("Input.insertText", text=text)
+
+
+def read_filter(browser: Browser) -> list[object]:
+    """Return the filter's text, and how many families of locks are shown."""
+    shown = "document.querySelectorAll('.locks tbody:not([hidden])').length"
+    return list(browser.js(f"[document.getElementById('filter').value, {shown}]"))
+
+
+@pytest.mark.parametrize("fragment", ["", "#findings"])
+def test_filter_stays_and_applies_after_the_back_button(browser, site, fragment) -> None:
+    filter_locks(browser, site, "/aa")
+    if fragment:
+        browser.js(f"location.hash = '{fragment}'")
+        wait_until(lambda: browser.js("history.state") is not None)
+    browser.js("addEventListener('unload', () => {})")  # or the page would be kept in memory
+    browser.open(site.url + "/-/healthy")
+
+    entries = browser.call("Page.getNavigationHistory")["entries"]
+    entry = [entry for entry in entries if entry["url"] == f"{site.url}/{fragment}"][-1]
+    browser.call("Page.navigateToHistoryEntry", entryId=entry["id"])
+    wait_until(lambda: bool(browser.js("window.live?.textContent")))
+
+    assert read_filter(browser) == ["/aa", 1]
+    open_live(browser, site.url + "/?cluster=prod")
+    assert read_filter(browser)[0] == ""
+
+
+def test_filter_stays_and_applies_when_the_last_lock_goes_and_returns(browser, site) -> None:
+    filter_locks(browser, site, "/aa")
+
+    site.show(a_report())
+    wait_until(lambda: browser.js("!document.getElementById('filter')"))
+    site.show(a_shared_cluster(has_leaks=True))
+    wait_until(lambda: browser.js("!!document.getElementById('filter')"))
+
+    assert read_filter(browser) == ["/aa", 1]
+
+
 def test_back_button_does_not_show_a_stored_page_as_live(browser, site) -> None:
     site.show(everything())
     open_live(browser, site.url + "/")
