@@ -8,10 +8,12 @@ const POINTER_PAUSE_MS = 2000;
 const SELECTION_PAUSE_MS = 10000; // a command stays selected long after it was pasted
 
 const TONES = { live: "good", paused: "neutral", stale: "warning", lost: "critical" };
+const TITLE_MARKS = { stale: "STALE, was ", lost: "DISCONNECTED, was " }; // a background tab shows only its title
 
 const indicator = document.getElementById("live");
 const main = document.querySelector("main");
 let connection = "live";
+let title = document.title;
 let staleAt = findStaleAt(document); // of the newest report that the server sent
 let pointedAt = -Infinity;
 let selectedAt = -Infinity;
@@ -102,7 +104,7 @@ async function refresh() {
   if (isInUse() && statusOf(main) === statusOf(next)) { // a change of status never waits
     return "paused";
   }
-  document.title = page.title;
+  title = page.title;
   update(document.getElementById("clusters"), page.getElementById("clusters"));
   update(main, next);
   applyFilter();
@@ -112,6 +114,10 @@ async function refresh() {
 function indicate(newConnection = connection) {
   connection = newConnection;
   const state = connection !== "lost" && Date.now() >= staleAt ? "stale" : connection;
+  const markedTitle = (TITLE_MARKS[state] ?? "") + title;
+  if (document.title !== markedTitle) {
+    document.title = markedTitle;
+  }
   if (indicator.className !== TONES[state]) { // a screen reader announces every change
     indicator.textContent = indicator.dataset[state];
     indicator.className = TONES[state];

@@ -217,6 +217,25 @@ def test_hung_server_is_indicated_within_30s_until_it_answers_again(browser, sit
     assert browser.js("POLL_MS + TIMEOUT_MS") < 30_000
 
 
+def test_title_says_when_the_page_is_not_live(browser, site) -> None:
+    site.show(a_report(a_healthy_lock()))
+    open_live(browser, site.url + "/")
+    title = browser.js("document.title")
+
+    with site.hanging():
+        wait_for_state(browser, "Disconnected")
+        assert browser.js("document.title") == f"DISCONNECTED, was {title}"
+        site.clock.at += OLD_S
+        browser.js("states.length = 0")
+    wait_for_state(browser, "Stale")
+    assert browser.js("document.title") == f"STALE, was {title}"
+    browser.js("states.length = 0")
+    site.show(a_report(a_healthy_lock()), last_success_at=site.clock.at)
+
+    wait_for_state(browser, "Live")
+    assert browser.js("document.title") == title
+
+
 def test_page_is_stale_while_the_server_answers_without_scanning(browser, site) -> None:
     site.show(everything())
     open_live(browser, site.url + "/")
