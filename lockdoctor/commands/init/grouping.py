@@ -61,8 +61,10 @@ def find_families(
         is_freed_key = name in freed and freed[name].kind is Kind.UNKNOWN
         # --kind has hidden what the scan would make of it.
         has_flag = name == answered and lock.basis is Basis.POLICY
+        # `show KEY --kind lock` suggests `init KEY --kind lock`, whose answers must save that kind.
+        is_named_lock = name == prefix and (lock.kind, lock.basis) == (Kind.LOCK, Basis.POLICY)
         is_one_key = lock.holder is not None and lock.holder.key == name
-        is_flagged_key = has_flag and is_one_key and not policy.kind_of(name)
+        is_flagged_key = (has_flag or is_named_lock) and is_one_key and not policy.kind_of(name)
         if is_named_key or is_freed_key or is_flagged_key or lock.basis.is_hint:
             plain.add(name)
         if lock.kind is Kind.LOCK or name in plain or has_flag or settings.declaring_tables:

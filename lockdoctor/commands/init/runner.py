@@ -162,8 +162,11 @@ def _set_up(
     config = replace(config, file=file.path if file.path.is_file() or file.path.is_fifo() else None)
     # The user may have declined a prefix or the whole change, so the line is planned again.
     setup = replace(setup, saved=cron_line.list_file_prefixes(config))
-    flags = _choose_line_limits(run.flags, setup, out, is_answer=survey.answered is not None)
-    policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
+    flags, cluster = run.flags, clusters.select_cluster(config, run.flags, os.environ)
+    if setup.has_answers and all(map(cluster.build_policy({}).specific_kind_of, setup.scanned)):
+        flags = dataclasses.replace(flags, kind=None)  # the file now has the kind of each named key
+    flags = _choose_line_limits(flags, setup, out, is_answer=survey.answered is not None)
+    policy = cluster.build_policy(flags.limits())
     if warnings := list(coverage.list_silent_leaks(survey.families, tables, policy)):
         show(out, "", *warnings)
     run = dataclasses.replace(run, flags=flags, whole_config=config)

@@ -141,6 +141,28 @@ def test_flags_declare_a_plain_key(incident, key, flags, limits):
 
 
 @pytest.mark.parametrize(
+    ("typed", "limits"),
+    [
+        ("j\n90m\ny\n", {"kind": Kind.LOCK, **JOB}),
+        ("k\n\n1\ny\ny\n", {"kind": Kind.LOCK, "suspect_after_s": 120.0}),
+        ("l\ny\n", LEADER),
+        ("j\n90m\nn\n", None),
+        ("s\n", None),
+    ],
+    ids=["job", "leak", "leader", "not confirmed", "skipped"],
+)
+def test_step_for_a_key_that_was_shown_as_a_lock_saves_its_kind(incident, typed, limits):
+    FILE.write_text('[[prefix]]\nprefix = "/app/"\n')
+    put(incident, "/app/export")
+    (step,) = commands(incident.run("show /app/export --kind lock"))
+
+    screen = incident.run(step.partition("lockdoctor ")[2].partition("   (")[0], typed)
+
+    assert tables() == ({"/app/export": limits} if limits else {})
+    assert ("Not saved: --kind lock" in screen) is (limits is None)
+
+
+@pytest.mark.parametrize(
     ("config", "arguments"),
     [
         (PREFIX, "/locks/a --kind election --max-hold 90m"),
