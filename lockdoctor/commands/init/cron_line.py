@@ -31,6 +31,9 @@ from lockdoctor.runtime.program import find_program
 
 SCHEDULE = "*/5 * * * *"
 
+RECENT_CHECK_S = 600.0
+"""A cron job on that schedule has stored a check within this time, even if it missed one."""
+
 MAX_COMMAND_BYTES = 990
 """crontab refuses a command of about 1,000 bytes. Source: MAX_COMMAND in Vixie cron."""
 
@@ -38,6 +41,11 @@ NOTIFY_VARIABLE = "LOCKDOCTOR_NOTIFY"
 
 MAIL_PATH = "/usr/sbin:/usr/lib:/usr/bin"
 """Where cron looks for sendmail."""
+
+ADD_LINE = "To check from cron, add this line with `crontab -e`:"
+
+# The history cannot tell cron from a person who tried the line, so the line is still shown.
+COMPARE_LINE = "A check of these keys has just run. If that was cron, its one line should be:"
 
 _SECRETS = (
     ("password", "password_file", "ETCDCTL_PASSWORD", "password"),
@@ -97,6 +105,7 @@ def list_cron_instructions(
     environ: Mapping[str, str],
     *,
     is_extra: bool = False,
+    is_running: bool = False,
 ) -> Iterator[Instruction]:
     """
     Yield the line for a check every five minutes, after what it needs, and how to get its alerts.
@@ -106,6 +115,7 @@ def list_cron_instructions(
         connection: This run's, without secrets.
         is_extra: Whether the line runs beside others. It then lists its prefixes, or it would
             repeat their mails once one of their locks gets a prefix in the file.
+        is_running: Whether the history has just seen the check that this line runs.
     """
     yield from _list_omissions(flags, config, history)
     program = [*find_program(), "check"]
@@ -141,7 +151,7 @@ def list_cron_instructions(
     if EVERY_KEY in prefixes:
         yield Instruction("With authentication on, --all-keys needs read permission on every key.")
     line = f"{SCHEDULE} {_escape_for_cron(command)}"
-    yield Instruction("To check from cron, add this line with `crontab -e`:", line)
+    yield Instruction(COMPARE_LINE if is_running else ADD_LINE, line)
     yield alerts
 
 

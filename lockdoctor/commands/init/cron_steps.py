@@ -62,6 +62,14 @@ def list_line_caveats(setup: Setup, plan: Plan, *, has_file: bool) -> Iterator[I
         )
 
 
+def is_line_running(setup: Setup, plan: Plan) -> bool:
+    """Return whether the history has just seen the check that the printed line would run."""
+    # A line with only --config read the file's old prefixes, and now reads any that were added.
+    reads_file = set(plan.line_prefixes) == set(setup.saved or ())
+    scopes = [set(plan.line_prefixes), *([set(setup.configured)] if reads_file else [])]
+    return not setup.is_new_file and any(set(seen) in scopes for seen in setup.just_checked)
+
+
 def may_extend_line(setup: Setup, plan: Plan, *, has_file: bool) -> bool:
     """Return whether a line for these locks may exist already, and lack only the config file."""
     return plan.line is Line.WHOLE and has_file and bool(setup.is_new_file or setup.wider)

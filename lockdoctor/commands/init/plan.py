@@ -76,6 +76,8 @@ class Setup(Struct, frozen=True, kw_only=True):
     # The history.
     checked: Prefixes = ()
     """The prefixes that checks have read."""
+    just_checked: frozenset[Prefixes] = frozenset()
+    """The prefixes of each check that ran as recently as a cron job would have."""
     wider: Prefixes = ()
     """The prefixes in use, if this run covers only a part of them."""
     has_freed_locks: bool = False

@@ -357,8 +357,9 @@ def _list_cron_steps(
             yield from secret_steps
         yield from cron_steps.list_existing_line_steps(setup, plan, config.file, run.user_flags)
     if plan.line in {Line.WHOLE, Line.NEW_LOCKS}:
-        has_file = config.file is not None
-        yield from cron_steps.list_line_caveats(setup, plan, has_file=has_file)
+        has_file, is_running = config.file is not None, cron_steps.is_line_running(setup, plan)
+        if not is_running:
+            yield from cron_steps.list_line_caveats(setup, plan, has_file=has_file)
         if setup.has_freed_locks and plan.login is not Login.CONFIG and secret_steps:
             yield Instruction(SAME_LOGIN)
         yield from secret_steps
@@ -373,6 +374,7 @@ def _list_cron_steps(
             plan.line_prefixes,
             os.environ,
             is_extra=is_extra,
+            is_running=is_running,
         )
         yield from line_steps
         if cron_steps.may_extend_line(setup, plan, has_file=has_file):

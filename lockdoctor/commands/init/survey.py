@@ -6,6 +6,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
+from lockdoctor.commands.init.cron_line import RECENT_CHECK_S
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.grouping import (
     find_families,
@@ -99,6 +100,9 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
         setup,
         selection=selection,
         checked=outermost_prefixes(sorted(prefix for scope in check_scopes for prefix in scope)),
+        just_checked=frozenset(
+            check.prefixes for check in checks if report.ended_at - check.ended_at < RECENT_CHECK_S
+        ),
         wider=wider,
         has_freed_locks=bool(freed),
         had_all_keys=(EVERY_KEY,) in init_scopes or check_scopes == {(EVERY_KEY,)},

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.init.cron_line import ADD_LINE, COMPARE_LINE
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Scope
@@ -54,6 +55,30 @@ def run_cron(incident, line):
         incident.cluster.clock.advance(CRON_S)
         mails += incident.run(line)
     return mails
+
+
+@pytest.mark.parametrize(
+    ("check", "since_check_s", "is_running"),
+    [
+        (None, CRON_S, True),
+        (None, DAY_S, False),
+        ("check /other/", CRON_S, False),
+        ("scan", CRON_S, False),
+    ],
+    ids=["its line", "long ago", "other keys", "no check"],
+)
+def test_line_that_cron_has_just_run_is_not_to_be_added_again(
+    incident, check, since_check_s, is_running
+):
+    incident.lock("/jobs/a"), incident.lock("/other/a")
+    line = check_of(incident.run("init /jobs/ --write"))
+    incident.run(check or line)
+    incident.cluster.clock.advance(since_check_s)
+
+    screen = unwrapped(again := incident.run("init /jobs/ --write"))
+
+    assert (COMPARE_LINE in screen, ADD_LINE in screen) == (is_running, not is_running)
+    assert check_of(again) == line
 
 
 def test_bare_init_covers_a_lock_without_a_leading_slash_that_is_declared_later(incident):
