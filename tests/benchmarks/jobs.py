@@ -258,7 +258,7 @@ def measure(
         for round_number in range(rounds):
             for limit in work.limits:
                 args = address, "/bench/", str(LIMITS[limit])
-                usages[limit, ROOT].append(_python(ROOT, "-m", "tests.benchmarks.limit", *args))
+                usages[limit, ROOT].append(run_python(ROOT, "-m", "tests.benchmarks.limit", *args))
             for job in work.jobs:
                 runs = {}
                 for number, checkout in enumerate(checkouts):
@@ -287,13 +287,14 @@ def run_job(job: Job, size: int, checkout: Path, address: str, history: Path) ->
     program: Sequence[str] = (str(LATER), str(job.minutes)) if job.minutes else ("-m", "lockdoctor")
     if args[0] == "serve":
         program = (str(SERVED),)
-    usage = _python(checkout, *program, *args, "--endpoints", address)
+    usage = run_python(checkout, *program, *args, "--endpoints", address)
     if not re.search(job.prints.format(size), usage.output):
         raise BenchError(f"{job.line} did not see all of {size}: {usage.output[-1000:]}")
     return usage
 
 
-def _python(checkout: Path, *args: str) -> Usage:
+def run_python(checkout: Path, *args: str) -> Usage:
+    """Run Python in a checkout, whose lockdoctor it then imports."""
     return measured(["env", "-C", str(checkout), sys.executable, *args], statuses=EXAMINED)
 
 
@@ -358,7 +359,7 @@ def main() -> None:
     usages: Rounds = defaultdict(list)
     for job, python_args in STARTS.items():
         for checkout in checkouts * 5 * args.rounds:
-            usages[job, checkout].append(_python(checkout, *python_args))
+            usages[job, checkout].append(run_python(checkout, *python_args))
         table.add_row(job, *cells(job, usages, {}, args.before))
     out.print(table)
     for name in args.works:

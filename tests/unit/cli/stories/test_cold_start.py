@@ -114,7 +114,8 @@ def test_check_imports_no_unused_modules() -> None:
         | VALIDATION
         | EXTRAS
         | REMEDIATION
-        | {"rich.progress", "lockdoctor.scan.resolve_target"}
+        | {"rich.progress", "importlib.resources", "statistics", "lockdoctor.etcd.watch"}
+        | {"lockdoctor.scan.resolve_target", "lockdoctor.processes.correlate"}
     )
     assert not unused & modules
 
@@ -124,6 +125,28 @@ def test_scan_and_show_import_the_linter_only_for_source() -> None:
 
     assert "lockdoctor.commands.show.runner" in modules
     assert "lockdoctor.lint" not in modules
+
+
+def test_garbage_is_collected_only_after_startup_and_then_as_usual() -> None:
+    code = """
+import contextlib, gc
+from lockdoctor.__main__ import start
+
+def count_collections():
+    return sum(generation["collections"] for generation in gc.get_stats())
+
+gc.collect()
+before = count_collections()
+with contextlib.suppress(SystemExit):
+    start()
+during_startup = count_collections() - before
+kept = [[] for _ in range(300_000)]
+print("RESULT", during_startup, gc.get_threshold()[0])
+"""
+    command = [sys.executable, "-c", code, "check", "/my-lock/", *UNREACHABLE]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+
+    assert done.stdout.rpartition("RESULT")[2].split() == ["0", "20000"]
 
 
 def test_version_does_not_import_typer() -> None:
