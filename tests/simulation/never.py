@@ -30,6 +30,7 @@ _MAP = "no world has the prefix /; tests/unit/core/report/test_cluster_map.py co
 NEVER: dict[Sentence, str] = {
     KeysOutside: _MAP,
     processes.KeptAliveBy: _PROCESSES,
+    processes.SessionDropped: _PROCESSES,
     leads.CodeLead: _PROCESSES,
     leads.CodeCallers: _PROCESSES,
     leads.CodeMentions: _PROCESSES,

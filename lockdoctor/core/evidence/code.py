@@ -168,6 +168,7 @@ class CodeDoubt(enum.StrEnum):
     NOT_COMPARED = "not-compared"
     NO_STACK = "no-stack"
     HANDED_ON = "handed-on"
+    SESSION_KEPT = "session-kept"
     EARLIER_CALL = "earlier-call"
     SEVERAL_CALLS = "several-calls"
     NO_CALL = "no-call"
@@ -198,6 +199,7 @@ _DOUBTS = {
     ),
     CodeDoubt.NO_STACK: ("no stack shows which function created the session. {dump}"),
     CodeDoubt.HANDED_ON: "other code may be using the session, handed on by {handed_on}.",
+    CodeDoubt.SESSION_KEPT: "the function has returned, but the process still has its Session.",
     CodeDoubt.EARLIER_CALL: (
         "the goroutine that created the session has several open, so this one may belong to the"
         " running call or to an earlier one."

@@ -50,6 +50,26 @@ class KeptAliveBy(Evidence, frozen=True, tag="kept-alive-by"):
         return f"at least {self.kept:,}" if self.is_lower_bound else f"{self.kept:,}"
 
 
+class SessionDropped(Evidence, frozen=True, tag="session-dropped"):
+    """Go's collector has freed the Session of a mutex's holder, or those of keyless leases."""
+
+    process: str
+    pid: int
+    sessions: int = 1
+    holds_lock: bool = False
+
+    def sentence(self) -> str:
+        return f"{safe(self.process)} {describe_dropped(self.sessions, holds_lock=self.holds_lock)}"
+
+
+def describe_dropped(session_count: int = 1, *, holds_lock: bool = False) -> str:
+    """Return the rest of a sentence about a process that has dropped sessions."""
+    if holds_lock:
+        return "has dropped the Session, so it cannot call Unlock or Close."
+    them = "it" if session_count == 1 else "them"
+    return f"has dropped {count(session_count, 'Session')}, so it cannot call Close on {them}."
+
+
 class KeptAliveFrom(Evidence, frozen=True, tag="kept-alive-from"):
     """The address from which some of the verdict's leases are kept alive."""
 

@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import LeakingCode
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.queue import Blocks, Ending, HolderWaits
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
@@ -135,6 +136,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """Whether its limit is that of a pattern or a [[prefix]]. Set for leaks only."""
     has_kind_in_config: bool = False
     """Whether a table sets its kind, and not only --kind. Set for leaks only."""
+    session_state: SessionState = SessionState.NOT_KNOWN
+    """What Go's collector says of the holder's Session. Set only for a mutex, and never stored."""
     equivalents: Sequence[Lock] = ()
     """Further locks that this report also covers. They sort after `lock` and were not analyzed."""
     write_rate: WriteRate | None = None
@@ -326,6 +329,8 @@ class SessionReport(Struct, frozen=True, kw_only=True):
 
     Either its only lock attempt gave up, or its key was moved to another lease.
     """
+    session_state: SessionState = SessionState.NOT_KNOWN
+    """What Go's collector says of the lease's Session. It is never stored."""
     origin: LeaseOrigin | None = None
     """The member that granted the lease, and when, as decoded from its ID; None if none fits."""
 

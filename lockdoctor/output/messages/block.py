@@ -38,11 +38,13 @@ from lockdoctor.output.messages.holder import (
     NOT_READ,
     describe_source_gaps,
     has_candidates,
+    has_dropped_sessions,
     has_exited,
     has_searched,
     holder_lines,
     is_holder_known,
     keepalive_process_lines,
+    list_leaking_clients,
 )
 from lockdoctor.output.messages.situations import (
     PROOFS,
@@ -294,7 +296,9 @@ def keyless_lines(report: Report) -> list[HolderLine]:
         return []
     keyless = [session.trace.lease_id for session in report.sessions]
     is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
-    lines = keepalive_process_lines(report, keyless, is_leak=is_only)
+    # Beside dropped sessions, a healthy service's pool would look like a second leak.
+    leaking = list_leaking_clients(report) if has_dropped_sessions(report) else ()
+    lines = keepalive_process_lines(report, keyless, is_leak=is_only, clients=leaking)
     return lines + list_lines(report.session_code, report.source_root) if lines else lines
 
 

@@ -9,11 +9,13 @@ from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePa
 from lockdoctor.core.evidence.process_data import (
     MIN_KEYLESS_LEASES,
     ProcessReport,
+    SessionState,
 )
 from lockdoctor.core.evidence.processes import (
     KeptAliveFrom,
     ProcessSessions,
     WrittenFrom,
+    describe_dropped,
 )
 from lockdoctor.core.formatting import (
     at_most,
@@ -50,7 +52,7 @@ from lockdoctor.output.messages.clients import (
 )
 from lockdoctor.output.rows import read_holder_name
 
-FIND_PROCESS, NOT_READ = "Find it", "Not read"
+FIND_PROCESS, NOT_READ, SESSION = "Find it", "Not read", "Session"
 
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
@@ -88,6 +90,8 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         )
         if waiters := describe_own_waiters(lock, report):
             first = first._replace(text=f"{first.text}; {waiters}")
+        if lock.session_state is SessionState.DROPPED:
+            others.append(HolderLine(SESSION, f"the holder {describe_dropped(holds_lock=True)}"))
         return [first, *others, *holder_log_lines(report, key.lease_id)]
     if has_exited(lock, report):
         # The history stores process names only for holders. If this client was still a waiter when
@@ -101,7 +105,7 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
 
 def _keyless_owner_lines(finding: Finding, report: Report) -> list[HolderLine]:
     """Name the processes that keep the leases of a finding without a lock alive."""
-    verdict, leaking = finding.verdict, _list_leaking_clients(report)
+    verdict, leaking = finding.verdict, list_leaking_clients(report)
     if verdict.kind in SESSION_LEAKS and leaking:
         return keepalive_process_lines(report, verdict.leases, is_leak=True, clients=leaking)
     lines = keepalive_process_lines(report, verdict.leases, is_leak=True)
@@ -286,6 +290,7 @@ def keepalive_process_lines(
     # so that the number agrees with the rest of the report.
     keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
     counted, noun = (keyless, "keyless lease") if keyless & {*leases} else ({*leases}, "lease")
+    dropped = counted & _select_keyless(report, SessionState.DROPPED)
     lines = []
     for client in sorted(
         clients or merge_clients(report), key=lambda it: -len(counted & it.leases)
@@ -306,6 +311,8 @@ def keepalive_process_lines(
             else f"keeps {amount} alive"
         )
         text = f"{client.description} {action}."
+        if dropped_count := len(dropped & client.leases):
+            text += f" It {describe_dropped(dropped_count)}"
         if client.local is None and kept < MIN_KEYLESS_LEASES <= len(counted):
             text += f" {DUMP_CAVEAT}"
         lines.append(HolderLine(HOLDER, text + _describe_goroutines(client.dump)))
@@ -314,22 +321,42 @@ def keepalive_process_lines(
     return lines
 
 
-def _list_leaking_clients(report: Report) -> list[Client]:
+def _select_keyless(report: Report, *states: SessionState) -> set[LeaseId]:
+    return {it.trace.lease_id for it in report.sessions if it.session_state in states}
+
+
+def _has_several(client: Client, leases: set[LeaseId]) -> bool:
+    # One or two may be a healthy replica's own sessions, which it keeps only as lease IDs.
+    return len(client.leases & leases) >= MIN_KEYLESS_LEASES
+
+
+def has_dropped_sessions(report: Report) -> bool:
+    """Return whether a process has dropped several keyless sessions, even without a finding."""
+    dropped = _select_keyless(report, SessionState.DROPPED)
+    return any(_has_several(client, dropped) for client in merge_clients(report))
+
+
+def list_leaking_clients(report: Report) -> list[Client]:
     """
-    Return the processes that have gained several keyless leases, most leases first.
+    Return the processes that have dropped or gained several keyless sessions, most leases first.
 
     How many a process has proves nothing, because a healthy pool can be of any size.
     """
-    keyless = {session.trace.lease_id for session in report.sessions}
+    keyless = _select_keyless(report, *SessionState)
+    dropped = _select_keyless(report, SessionState.DROPPED)
     gained = {session.trace.lease_id for session in report.sessions if session.is_gained}
-    leaking = (it for it in merge_clients(report) if len(it.leases & gained) >= MIN_KEYLESS_LEASES)
+    leaking = (
+        client
+        for client in merge_clients(report)
+        if _has_several(client, dropped) or _has_several(client, gained)
+    )
     return sorted(leaking, key=lambda client: -len(client.leases & keyless))
 
 
 def list_leaking_pids(report: Report) -> list[int]:
     """Return the local processes whose leaked sessions `revoke --sessions --pid` would offer."""
-    offered = {session.trace.lease_id for session in report.sessions}
-    processes = filter(None, (client.local for client in _list_leaking_clients(report)))
+    offered = _select_keyless(report, SessionState.DROPPED, SessionState.NOT_KNOWN)
+    processes = filter(None, (client.local for client in list_leaking_clients(report)))
     return [process.pid for process in processes if process.leases & offered]
 
 

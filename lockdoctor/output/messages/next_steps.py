@@ -21,7 +21,7 @@ from lockdoctor.output.messages.block import Block, list_blocks
 from lockdoctor.output.messages.code_lines import find_code_answer
 from lockdoctor.output.messages.cycle_steps import list_cycle_steps
 from lockdoctor.output.messages.findings import brief_title, underlying_leak
-from lockdoctor.output.messages.holder import has_searched, is_holder_known
+from lockdoctor.output.messages.holder import has_dropped_sessions, has_searched, is_holder_known
 from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_waited
@@ -100,8 +100,8 @@ def _add_session_steps(
     for block in _select([it for it in blocks if not it.finding.lock], Situation.SESSION_LEAK):
         own += [step for step in block.steps if step.command] or block.steps
     # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
-    # remain, and only a note reports them.
-    if may_be_leaked_sessions(report):
+    # remain, and only a note or their Holder line reports them.
+    if may_be_leaked_sessions(report) or has_dropped_sessions(report):
         own += end_sessions(report) or trace_sessions(report)
     merged = list(steps)
     for step in own:

@@ -15,6 +15,7 @@ from lockdoctor.output.messages.suggested_commands import (
     Release,
     prepare_release,
     release_command,
+    repeat_search,
     revoke_command,
 )
 
@@ -48,7 +49,8 @@ def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease |
         return _release_by_name(releases, report)
     if next(releases) is None:
         return None
-    command = revoke_command(report.user_flags, prefixes=[prefix], count=len(leaks))
+    search = repeat_search((lock for lock, _ in leaks), user_flags)
+    command = revoke_command(user_flags, flags=search, prefixes=[prefix], count=len(leaks))
     return GroupRelease(command, len(leaks))
 
 
@@ -59,7 +61,10 @@ def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
     if not any(prepare_release(lock, user_flags, leak, report.notes) for lock, leak in holds):
         return None
     count = count_covered_locks(filter(_may_be_revoked, report.recognized_groups))
-    return revoke_command(user_flags, prefixes=list_repeated_prefixes(report), count=count)
+    search = repeat_search(report.flagged_locks, user_flags)
+    return revoke_command(
+        user_flags, (), search, prefixes=list_repeated_prefixes(report), count=count
+    )
 
 
 def list_repeated_prefixes(report: Report) -> Sequence[bytes]:

@@ -39,6 +39,7 @@ from lockdoctor.output.messages.findings import (
 )
 from lockdoctor.output.messages.holder import (
     are_sessions_traced,
+    has_dropped_sessions,
     is_holder_known,
     list_leaking_pids,
     name_lease_holder,
@@ -242,7 +243,8 @@ def end_sessions(report: Report) -> list[Step]:
     pids = list(map(str, list_leaking_pids(report)[:MAX_PIDS]))
     flags: Flags = {"--sessions": True, "--pid": pids}
     command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
-    return [Step("If they are not a pool", command, note, purpose=Purpose.REVOKE)] if pids else []
+    label = "End leaked sessions" if has_dropped_sessions(report) else "If they are not a pool"
+    return [Step(label, command, note, purpose=Purpose.REVOKE)] if pids else []
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:

@@ -20,6 +20,7 @@ from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, SharedSession
 from lockdoctor.core.evidence.process_data import (
     MIN_KEYLESS_LEASES,
     SessionCreator,
+    SessionState,
 )
 from lockdoctor.core.evidence.processes import ProcessSessions
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
@@ -374,6 +375,12 @@ class _ReportTracer:
         answer = SessionTracer(program, lock).trace(creator, is_leaking=is_leaking)
         if isinstance(answer, CodeUndecided) and answer.why is CodeDoubt.NO_STACK:
             return replace(answer, dump=self._explain_missing_stack(owner))
+        # The stack suggests that the session was lost, but Go's collector has seen a reference.
+        is_kept = lease is not None and self._owners.session_states.find(lease) is SessionState.KEPT
+        if is_kept and isinstance(answer, LeakingCode) and answer.creator is CreatorState.RETURNED:
+            return CodeUndecided(
+                CodeDoubt.SESSION_KEPT, candidates=(answer.culprit,), candidate_count=1
+            )
         return answer
 
     def _explain_missing_stack(self, owner: Owner) -> DumpUse:

@@ -6,6 +6,7 @@ from lockdoctor.core.evidence.code import CodeDoubt
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.report import Report
 from lockdoctor.processes.local.procfs import read_go_functions
+from lockdoctor.processes.session_states import SessionStates
 from lockdoctor.source.by_lint.locate import Program, match_executable, match_stacks
 from lockdoctor.source.by_lint.session_map import SessionMap
 
@@ -25,6 +26,7 @@ class Owners:
         self.dumps = {dump.name: dump for dump in report.processes}
         processes = report.local_processes or ()
         self._locals = [it for it in processes if not (it.is_proxy or it.is_etcdctl)]
+        self.session_states = SessionStates(processes)
         self._programs: dict[Owner, Program | CodeDoubt] = {}
 
     def is_abandoned(self, lease: LeaseId) -> bool:

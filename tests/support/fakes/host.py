@@ -32,7 +32,7 @@ class FakeHost:
         process = replace(process, leases=process.leases.union(leases))
         if state:
             process = replace(
-                process, sessions={**process.sessions, **dict.fromkeys(leases, state)}
+                process, sessions=frozendict(process.sessions) | dict.fromkeys(leases, state)
             )
         self._processes[pid] = process
         return set(leases)

@@ -19,6 +19,7 @@ EVIDENCE = {
     "registered-repeatedly",
     "similar-released",
     "opener-parked",
+    "session-dropped",
     "by-design",
     "claimed-age",
     "earlier-holds",

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.core.evidence.leads import CodeLead
-from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator, SessionState
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
 from lockdoctor.source.by_lint.evidence import find_leaking_code
@@ -86,7 +86,7 @@ class Program:
             **fields
         )
 
-    def trace(self, creators, *, sources=None, lock=LOCK):
+    def trace(self, creators, *, sources=None, lock=LOCK, state=None):
         """Add the source to a report on this program. Without creators, only --local saw it."""
         keyless = [lease for lease in KEYLESS if creators and lease in creators]
         counts = goroutine_counts(
@@ -94,13 +94,14 @@ class Program:
             waiting_frames=frozenset({self.frame("main", "select")}),
         )
         local = LocalProcess(pid=1, program="app", user="app", leases=frozenset({HELD}))
+        local = replace(local, sessions={HELD: state} if state else {})
         report = a_report(
             lock,
             a_healthy_lock(),
             sessions=tuple(map(a_session, keyless)),
             session_verdicts=(leaked_sessions(),) if keyless else (),
             processes=(a_process(name="app", counts=counts),) if creators else (),
-            local_processes=None if creators else (local,),
+            local_processes=None if creators and not state else (local,),
             creators=creators or {},
         )
         source = map_source_sessions(sources or [self.source])
@@ -144,6 +145,14 @@ def test_return_of_a_literal_is_not_that_of_the_function_around_it(function, sub
     report = Program(function).trace({HELD: exited()})
 
     assert f": {subject} has returned" in report.all_locks[0].verdict.evidence[-1].describe()
+
+
+@pytest.mark.parametrize(
+    ("state", "answer"),
+    [(SessionState.DROPPED, "leak, returned"), (SessionState.KEPT, "session-kept")],
+)
+def test_function_that_has_returned_proves_no_leak_if_its_session_is_kept(state, answer):
+    assert Program("leak").answer(exited(), state=state) == (answer, "leak")
 
 
 def test_function_in_an_empty_loop_has_no_line_but_is_still_running():
