@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.core.evidence.holds import LimitSource
+from lockdoctor.core.evidence.processes import describe_dropped
 from lockdoctor.core.formatting import brief_name, count, display_name, duration, safe
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.write_policy.reasons import NotOverLimit
@@ -23,6 +24,9 @@ TWO_HOLDERS = "If the holder is still working, the lock has two holders."
 ANY_TWO_HOLDERS = "If a holder is still working, its lock has two holders."
 RESTART_IF_NEEDED = "If the process opens no other, or its job carries on, restart it."
 BOTH_JOBS_RUN = "If it is a deadlock, both jobs then run at once."
+LOOKS_DROPPED = (
+    "A job that releases by the lease's ID or context, or locks for life, looks the same."
+)
 
 _HEALTHY_USES = {Doubt.LEADER: "a healthy leader", Doubt.LONG_JOB: "a long job"}
 
@@ -52,6 +56,19 @@ def list_holders(targets: Sequence[Target], *, is_alone: bool = True) -> Iterato
             by_process[safe(target.process)].append(target)
     for process, own in by_process.items():
         yield f"Holder: {process}" if is_alone else f"Holder of {_name_targets(own)}: {process}"
+
+
+def list_dropped(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
+    """Say which holders have dropped their Session. Only the plan's first one gets the caution."""
+    dropped = [target for target in targets if target.is_dropped and target.frees_lock]
+    if not dropped:
+        return
+    names = _name_targets(dropped)
+    subject = f"Each holder of {names}" if dropped[1:] else f"The holder of {names}"
+    yield f"{subject if targets[1:] else 'It'} {describe_dropped(holds_lock=True)}"
+    planned = (*plan.targets, *plan.offered)
+    if dropped[0] is next(it for it in planned if it.is_dropped and it.frees_lock):
+        yield LOOKS_DROPPED
 
 
 def list_process_facts(targets: Sequence[Target]) -> Iterator[str]:
@@ -166,9 +183,9 @@ def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
         yield ("Each revoke also ends its session. " if ends else "") + ANY_TWO_HOLDERS
     if any(target.approved_holds and not target.frees_lock for target in targets):
         yield "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
-    if keyless := [target for target in targets if not target.approved_holds]:
+    if keyless := [it for it in targets if not (it.approved_holds or it.is_dropped)]:
         # The selected ones gave up on a lock and stayed open, or are over max_idle_session.
-        may_be_pool = keyless[1:] and all(target.needs_answer for target in keyless)
+        may_be_pool = keyless[1:] and any(target.needs_answer for target in keyless)
         yield ("They may be a pool. " if may_be_pool else "") + _describe_keyless(keyless)
 
 

@@ -111,6 +111,8 @@ async def plan_revocation(
         beyond_most=len(remaining),
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
+        used_sessions=selected.used_sessions,
+        kept_sessions=selected.kept_sessions,
         undetermined=report.undetermined_count,
         unclassified=0 if ignores_kinds else report.unclassified.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
@@ -168,6 +170,8 @@ class _Planner:
             return planned
         if isinstance(planned.question, CycleNeedsHow) and planned.alternative is None:
             planned = replace(planned, other_victim=await self._find_other_victim(planned))
+        if selection.caller is Caller.PROMPT:
+            planned = replace(planned, is_dropped=candidate.is_dropped)
         return _add_holder(planned, report, candidate, self._holders)
 
     async def _add_cycle(self, candidate: Candidate, fresh: FreshSamples) -> FreshSamples:

@@ -29,6 +29,7 @@ from lockdoctor.remediation.cautions import (
     RESTART_IF_NEEDED,
     describe_cycle,
     list_doubts,
+    list_dropped,
     list_effects,
     list_holders,
 )
@@ -69,17 +70,34 @@ def group_targets(plan: RevokePlan) -> list[Sequence[Target]]:
 
     A selected lock in a cycle gets its own question too, so that one answer frees only one of them.
 
-    Offered keyless leases have no names to type, so those with the same verdict and process share a
-    question. The user can then revoke the few leaked sessions, and keep a large pool of idle ones.
+    Keyless leases have no names to type, so they share questions: by process if that is known, and
+    otherwise by verdict. The user can then revoke the few leaked sessions, and keep a large pool.
     """
-    keyless = defaultdict(list)
+    by_verdict = defaultdict(list)
     for target in plan.offered:
-        if not target.approved_holds:
-            keyless[target.verdict, target.process].append(target)
-    together = [target for target in plan.targets if not target.cycle]
-    in_cycles = ([target] for target in plan.targets if target.cycle)
+        if not (target.approved_holds or target.process):
+            by_verdict[target.verdict].append(target)
+    selected = [target for target in plan.targets if target.approved_holds or not target.process]
+    together = [target for target in selected if not target.cycle]
+    in_cycles = ([target] for target in selected if target.cycle)
     locks = ([target] for target in plan.offered if target.approved_holds)
-    return [*filter(None, [together]), *in_cycles, *locks, *keyless.values()]
+    groups = (together, *in_cycles, *locks, *_group_by_process(plan), *by_verdict.values())
+    return [group for group in groups if group]
+
+
+def _group_by_process(plan: RevokePlan) -> Iterator[list[Target]]:
+    """Yield two groups of each known process's keyless leases: the surest leaks, and the rest."""
+    by_process = defaultdict(list)
+    for target in (*plan.targets, *plan.offered):
+        if target.process and not target.approved_holds:
+            by_process[target.process].append(target)
+    for targets in by_process.values():
+        # Without the collector's answer, the surest are those that the policy selected.
+        surest = [it for it in targets if it.is_dropped] or [
+            it for it in targets if not it.needs_answer
+        ]
+        leases = {target.lease_id for target in surest}
+        yield from (surest, [target for target in targets if target.lease_id not in leases])
 
 
 def build_question(
@@ -88,8 +106,9 @@ def build_question(
     """Build the question about some targets, which asks for a word, a name, an ID or a number."""
     first = targets[0]
     lines = [_wrap(number + _build_heading(targets))]
-    if not targets[1:]:
+    if not (targets[1:] or _is_dropped_keyless(first)):
         lines += map(_wrap, list_holders(targets))
+    lines += map(_wrap, list_dropped(targets, plan))
     if first.question:
         words = [first.question.words[action] for action in first.question.list_actions()]
         lines += _describe_choices(first, first.question, end_session)
@@ -124,10 +143,20 @@ def _wrap(text: str, label: str = "") -> str:
     )
 
 
+def _is_dropped_keyless(target: Target) -> bool:
+    return target.is_dropped and not target.approved_holds
+
+
 def _build_heading(targets: Sequence[Target]) -> str:
     actions = {target.action for target in targets}
     verb = "Free" if Action.RELEASE in actions else targets[0].action.value.capitalize()
     first = targets[0]
+    if _is_dropped_keyless(first):
+        which = f"{len(targets):,} sessions" if targets[1:] else "session"
+        return (
+            f"Revoke the {which} that {safe(first.process or '')} has dropped?"
+            f" It cannot call Close on {'them' if targets[1:] else 'it'}."
+        )
     if targets[1:]:
         statuses = ", ".join(sorted(set(map(target_status, targets))))
         if any(target.approved_holds for target in targets):

@@ -51,6 +51,7 @@ from lockdoctor.output.terminal.table import (
 from lockdoctor.remediation.cautions import (
     describe_cycle,
     list_doubts,
+    list_dropped,
     list_effects,
     list_healthy_uses,
     list_holders,
@@ -136,6 +137,7 @@ def render_revoke_plan(
         [overview, *_render_usual_lengths(unasked)],
         [
             *map(Text, list_holders(unasked, is_alone=is_alone)),
+            *map(Text, list_dropped(() if will_prompt else targets, plan)),
             *map(Text, list_process_facts(targets)),
             *(part for target in targets for part in _render_other_keys(target, unasked)),
             *_render_kept_keys(targets),
@@ -402,12 +404,23 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
     if plan.beyond_most:
         yield Text(f"--max leaves out {plan.beyond_most:,} more. To include them:")
         yield NoWrapText(f"  {commands.raise_max(selected)}")
-    if plan.idle_sessions:
-        leases = count(plan.idle_sessions, "keyless lease")
+    yield from _render_spared_sessions(plan, commands)
+
+
+def _render_spared_sessions(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
+    """Render how many keyless leases --sessions did not select, and why."""
+    if plan.used_sessions:
+        yield Text(f"Left alone: {count(plan.used_sessions, 'lease')} that had a key just now.")
+    if plan.kept_sessions:
+        sessions = count(plan.kept_sessions, "session")
+        whose = "a process" if commands.flags.local or commands.flags.pid[1:] else "the process"
+        yield Text(f"Left alone: {sessions} that {whose} still has, as a pool would.")
+    if others := plan.idle_sessions - plan.used_sessions - plan.kept_sessions:
+        leases = count(others, "keyless lease")
         # Without --pid, no command is suggested: each may be another service's idle session.
         # Only a person is asked about all of a process's leases. A script also skips some of those.
         if commands.flags.pid and commands.flags.is_interactive:
-            yield Text(f"Left alone: {leases} of other processes, or that had a key just now.")
+            yield Text(f"Left alone: {leases} of other processes.")
         else:
             yield Text(f"Left alone: {leases} that may belong to a session pool.")
             yield Text("To be asked about one process's leases, use --pid on a terminal.")

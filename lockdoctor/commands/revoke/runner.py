@@ -287,8 +287,11 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
     text = NOTHING_CHANGED
     targets = (*plan.targets, *plan.offered)
     is_blocked = any(hold.may_be_blocked_worker for it in targets for hold in it.approved_holds)
-    # No flag lets a script choose as the prompt would, or delete a companion key alone.
-    needs_person = any(it.question or (it.needs_how_in_script and it.others) for it in targets)
+    # No flag lets a script choose as the prompt would, delete a companion key alone, or end a
+    # session because it is dropped.
+    needs_person = any(
+        it.question or it.is_dropped or (it.needs_how_in_script and it.others) for it in targets
+    )
     may_suggest_yes = not (is_blocked or needs_person)
     if run.flags.dry_run:
         text = f"Dry run. {text}"

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import LockKey
@@ -110,6 +111,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     """None for a keyless lease."""
     lock: bytes = b""
     lease_id: LeaseId = NO_LEASE
+    session_state: SessionState = SessionState.NOT_KNOWN
+    """What Go's collector says of the Session of a mutex's holder, or of a keyless lease."""
 
     # What the key is
     may_be_data: bool = False

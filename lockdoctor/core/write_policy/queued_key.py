@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
 from lockdoctor.core.evidence.leads import SharedSession
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registration
@@ -68,6 +69,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             key=key.key,
             lock=lock.name,
             lease_id=key.lease_id,
+            session_state=report.session_state if is_first_holder else SessionState.NOT_KNOWN,
             may_be_data=lock.may_be_data(key),
             is_guessed_lock=known.is_guessed_lock,
             is_kind_likely=known.basis.is_likely,

@@ -93,6 +93,15 @@ class Unconfirmed(NotFlagged, frozen=True, tag="not-judged"):
         return USE_TERMINAL
 
 
+class SessionKept(Unconfirmed, frozen=True, tag="not-judged"):
+    """A keyless lease's Session has survived a collection, so its process can still use it."""
+
+    hides_other_reasons: ClassVar[bool] = True  # they would suggest --force
+
+    def sentence(self) -> str:
+        return "Its process still has the Session, as a pool would."
+
+
 class NotKeptAlive(Unconfirmed, frozen=True, tag="not-judged"):
     """The holder sends no keepalives, which does not prove that it has stopped working."""
 

@@ -27,6 +27,7 @@ import enum
 from collections.abc import Callable
 from typing import NamedTuple
 
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS
@@ -456,6 +457,12 @@ def session_in_use(facts: Facts, _: Request) -> Risk:
     return reasons.NotFlagged(facts.verdict) if facts.was_in_use else None
 
 
+def session_kept(facts: Facts, _: Request) -> Risk:
+    """The process still has the Session, and the lease is not over `max_idle_session`."""
+    is_kept = facts.session_state is SessionState.KEPT and not facts.is_over_idle_limit
+    return reasons.SessionKept(facts.verdict) if is_kept else None
+
+
 def session_without_leak(facts: Facts, request: Request) -> Risk:
     """
     No session leak was found, so the lease may belong to a pool, or to a process between two locks.
@@ -497,6 +504,7 @@ SKIP = Response(Outcome.SKIP, Outcome.SKIP)
 REFUSE = Response(Outcome.REFUSE, Outcome.REFUSE)
 FORCEABLE = frozenset(Scope)
 FORCEABLE_UNLESS_BY_PREFIX = frozenset({Scope.NAME, Scope.WHOLE_PREFIX})
+FORCEABLE_BY_NAME = frozenset({Scope.NAME})
 
 
 class Rule(NamedTuple):
@@ -570,6 +578,7 @@ SESSION_RULES = (
     Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
     Rule(session_of_another_process, OK,     SKIP,      SKIP),
     Rule(session_in_use,            OK,      SKIP,      SKIP),
+    Rule(session_kept,              ASK,     SKIP,      SKIP,    FORCEABLE_BY_NAME),
     Rule(session_without_leak,      ASK,     SKIP,      SKIP,    FORCEABLE),
     Rule(session_not_abandoned,     ASK,     OFFER,     OFFER,   FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       ASK,     FORCEABLE),

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.write_policy import reasons
@@ -79,7 +80,10 @@ def choose_write(selected: Sequence[Facts], lease: LeaseFacts, request: Request)
         write = _apply_rules(case, Action.RELEASE if is_unleased else request.action)
         ends_holder = write.action is Action.REVOKE and not keyless_lease(case)
         return write._replace(follows_waits=is_prompt and ends_holder)
-    row = next(row for row in DEFAULT_WRITES if row.fits(case))
+    rows = (
+        row for row in DEFAULT_WRITES if is_prompt or row.response.in_script is not Outcome.SKIP
+    )
+    row = next(row for row in rows if row.fits(case))
     write = _apply_rules(case, row.action)
     outcome = row.response.at_prompt if is_prompt else row.response.in_script
     reason = row.explain(case) if row.explain else None
@@ -173,14 +177,28 @@ def any_other_named_lease(case: Case) -> bool:
     return case.selected[0].lease_id in case.request.leases
 
 
+def dropped_session(case: Case) -> bool:
+    """
+    `--local` or `--pid` shows that a mutex's Session is dropped, and its lease has no other key.
+
+    No code can lock on that session again, so this needs no history. But a leader that was elected
+    with a mutex drops its Session too.
+    """
+    is_dropped = case.selected[0].session_state is SessionState.DROPPED
+    return is_dropped and case.lease.key_count == 1 and not leader(case)
+
+
 def own_lease(case: Case) -> bool:
     """
     The lease has no other key, and is proven to have served only this hold.
 
     The proof is etcd's whole history or, without that, a client that grants a lease for each hold.
+    But the very first hold of a shared session has the same history. So there is no proof if the
+    source reuses the session, or if the process still has it.
     """
     first, lease = case.selected[0], case.lease
-    if lease.key_count != 1 or first.is_shared_in_source:
+    is_kept = first.session_state is SessionState.KEPT
+    if lease.key_count != 1 or first.is_shared_in_source or is_kept:
         return False
     return first.has_lease_per_hold if lease.has_had_one_hold is None else lease.has_had_one_hold
 
@@ -216,6 +234,8 @@ class Row(NamedTuple):
 
 
 PROMPT_ONLY = Response(Outcome.ALLOW, Outcome.REFUSE)
+IGNORED_BY_SCRIPTS = Response(Outcome.ALLOW, Outcome.SKIP)
+"""A script skips the row, and takes the next one that fits."""
 
 
 def _needs_how(reason: type[NeedsHow]) -> Callable[[Case], RefusalReason]:
@@ -241,6 +261,7 @@ DEFAULT_WRITES = (
     Row(key_without_lease,       Action.RELEASE, OK),
     Row(named_lease_of_one_hold, Action.REVOKE,  OK),
     Row(any_other_named_lease,   Action.RELEASE, REFUSE,      _needs_how(reasons.LeaseNeedsHow)),
+    Row(dropped_session,         Action.REVOKE,  IGNORED_BY_SCRIPTS),
     Row(own_lease,               Action.REVOKE,  OK),
     Row(hold_in_cycle,           Action.RELEASE, ASK,         _needs_how(reasons.CycleNeedsHow)),
     Row(leader,                  Action.RELEASE, ASK,         _needs_how(reasons.LeaderNeedsHow)),

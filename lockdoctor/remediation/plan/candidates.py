@@ -6,6 +6,7 @@ from collections.abc import Container
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.model.verdict import Verdict
@@ -51,6 +52,12 @@ class Candidate(Struct, frozen=True, kw_only=True):
     def was_seen(self) -> bool:
         """Return whether the scan saw this candidate. A lease named by the user may not exist."""
         return bool(self.contenders) or self.session is not None
+
+    @property
+    def is_dropped(self) -> bool:
+        """Return whether the lease's process has dropped its Session."""
+        facts = [contender.facts for contender in self.contenders] or [self.session_facts]
+        return any(it.session_state is SessionState.DROPPED for it in facts)
 
     @property
     def companion_keys(self) -> frozenset[bytes]:

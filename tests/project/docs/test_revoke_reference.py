@@ -29,6 +29,7 @@ FORCE_CELLS = {
     frozenset(): "",
     rules.FORCEABLE: "lifts it",
     rules.FORCEABLE_UNLESS_BY_PREFIX: "not by prefix",
+    rules.FORCEABLE_BY_NAME: "only by ID",
 }
 WRITES = {Action.REVOKE: "revoke the lease", Action.RELEASE: "delete only the key"}
 
@@ -41,6 +42,7 @@ def format_default_writes():
     lines = ["| the target | at a prompt | in a script |", "| --- | --- | --- |"]
     for row in write.DEFAULT_WRITES:
         words = {Outcome.ALLOW: WRITES[row.action], Outcome.ASK: "ask which write"}
+        words[Outcome.SKIP] = "the next row that fits"
         at_prompt, in_script = (words.get(outcome, "refuse") for outcome in row.response)
         in_script = "the same" if in_script == at_prompt else in_script
         lines.append(f"| {summarize(row.fits)} | {at_prompt} | {in_script} |")

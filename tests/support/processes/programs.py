@@ -35,3 +35,4 @@ if __name__ == "__main__":
     build("handles")
     build("warehouse")
     build("jobs")
+    build("bakery")

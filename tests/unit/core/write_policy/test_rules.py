@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import fields, replace
 
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.policy import TreatSettings
@@ -185,6 +186,14 @@ def test_pid_skips_a_session_of_another_process_or_in_use_even_with_force(risk, 
     assert without_pid == (ONLY_BY_NAME if "was_in_use" in risk else ALLOWED)
 
 
+def test_kept_session_is_skipped_even_with_force_unless_it_is_named_or_over_its_limit():
+    over_limit = replace(SESSION, session_state=SessionState.KEPT)
+    kept = replace(over_limit, is_over_idle_limit=False)
+
+    assert (outcomes(kept), outcomes(kept, force=True)) == (ASKED_BY_NAME, ONLY_BY_NAME)
+    assert outcomes(over_limit) == ALLOWED
+
+
 def test_pid_lets_only_a_prompt_ask_without_a_leak():
     idle = Facts(lease_id=LEASE, verdict=VerdictKind.IDLE_SESSION, pid=7)
 
@@ -193,7 +202,7 @@ def test_pid_lets_only_a_prompt_ask_without_a_leak():
 
 @pytest.mark.parametrize(
     "rule",
-    [rule for rule in SESSION_RULES if rule.find_risk.__name__ not in PID_CASES],
+    [rule for rule in SESSION_RULES if rule.find_risk.__name__ not in {*PID_CASES, "session_kept"}],
     ids=lambda rule: rule.find_risk.__name__,
 )
 def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session(rule):

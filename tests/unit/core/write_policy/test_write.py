@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
@@ -30,6 +31,7 @@ SELF_WAIT, JOB, SHORT_JOB, LEADER, PRODUCT = (
 BY_NAME = Request(names=(LEAK.lock,), force=True)
 """With --force, so that only the table decides."""
 BY_ID = Request(leases=(LEASE,), force=True)
+DROPPED, KEPT = SessionState.DROPPED, SessionState.KEPT
 
 
 def a_lease(*others, holds_ever=None, selected=1):
@@ -74,6 +76,21 @@ CASES = {
         BY_NAME,
         "revoke",
         "revoke",
+    ),
+    "dropped session": (leak(session_state=DROPPED), a_lease(), BY_NAME, "revoke", "release"),
+    "dropped session with a second key": (
+        leak(session_state=DROPPED),
+        a_lease(REGISTRATION),
+        BY_NAME,
+        "release",
+        "refuse",
+    ),
+    "only hold of a kept session": (
+        leak(session_state=KEPT),
+        a_lease(holds_ever=1),
+        BY_NAME,
+        "release",
+        "release",
     ),
     "lease per hold": (leak(has_lease_per_hold=True), a_lease(), BY_NAME, "revoke", "revoke"),
     "lease per hold, but reused": (
@@ -210,6 +227,20 @@ def test_default_deletes_no_key_of_another_hold(selected, lease, caller, force, 
     if write.outcome <= Outcome.ASK:
         assert set(write.others) <= ({COMPANION.key} if caller is Caller.PROMPT else set())
         assert write.action is Action.RELEASE or lease.key_count == 1
+
+
+@given(HOLDS, LEASES, st.sampled_from([Caller.SCRIPT, Caller.TREAT]), st.booleans())
+def test_no_state_of_a_session_lets_a_script_delete_more(selected, lease, caller, force):
+    request = Request(caller=caller, force=force)
+
+    unknown, dropped, kept = (
+        choose_write([replace(selected[0], session_state=state)], lease, request)
+        for state in (SessionState.NOT_KNOWN, DROPPED, KEPT)
+    )
+
+    assert dropped == unknown
+    assert kept.outcome >= unknown.outcome
+    assert kept.action in {unknown.action, Action.RELEASE}
 
 
 @given(HOLDS, LEASES)

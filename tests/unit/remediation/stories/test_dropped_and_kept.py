@@ -1,0 +1,313 @@
+"""What `scan` and `revoke` make of a Session that Go's collector has freed, or has kept."""
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.core.evidence.process_data import SessionCreator, SessionState
+from lockdoctor.remediation.cautions import LOOKS_DROPPED
+from lockdoctor.scan.process_poll import ProcessPoll
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.fakes.host import FakeHost
+
+DROPPED, KEPT = SessionState.DROPPED, SessionState.KEPT
+PID, OTHER_PID = 409, 410
+FACT = "has dropped the Session, so it cannot call Unlock or Close."
+SESSIONS = f"revoke --sessions -p /l/ --pid {PID}"
+
+
+@pytest.fixture
+def host(monkeypatch):
+    return FakeHost(monkeypatch)
+
+
+def hold(incident, host, state, name="/l/job"):
+    lease = incident.lock(name)
+    host.keep_alive(PID, [lease], state)
+    return lease
+
+
+def open_sessions(incident, host, count, state=None, pid=PID):
+    return host.keep_alive(pid, [incident.cluster.session(15) for _ in range(count)], state)
+
+
+def compact(incident):
+    incident.cluster.put(b"/other", b"a later write")
+    incident.cluster.compact()
+
+
+def list_session_steps(screen):
+    return [step for step in revoke_steps(screen) if "--sessions" in step]
+
+
+# A lock
+
+
+@pytest.mark.parametrize("command", ["scan /l/", "show /l/job"])
+@pytest.mark.parametrize("state", [DROPPED, KEPT, None])
+def test_only_a_dropped_session_gets_a_line(incident, host, command, state):
+    hold(incident, host, state)
+
+    assert unwrapped(incident.run(f"{command} --local")).count(FACT) == (state is DROPPED)
+
+
+def test_dropped_session_is_evidence_that_changes_no_verdict(incident, host):
+    hold(incident, host, DROPPED, "/l/dropped")
+    hold(incident, host, KEPT, "/l/kept")
+    hold(incident, host, None, "/l/unknown")
+
+    findings = incident.json("scan /l/ --local")["findings"]
+
+    assert len({(it["verdict"], it["confidence"], it["severity"]) for it in findings}) == 1
+    kinds = [[fact["kind"] for fact in finding["evidence"]] for finding in findings]
+    assert [it.count("session-dropped") for it in kinds] == [1, 0, 0]
+
+
+def test_leaders_registrations_and_waiters_are_never_called_dropped(incident, host):
+    cluster = incident.cluster
+    elected, registered, one_key = (cluster.session(15) for _ in range(3))
+    cluster.put(b"/l/planner/%x" % elected, b"web-1", elected)
+    cluster.put(b"/l/services/web-1", b"10.0.0.7:80", registered)
+    cluster.put(b"/l/my-lock/job1", b"worker-1", one_key)
+    hold(incident, host, KEPT)
+    others = [incident.lock("/l/job"), incident.lock("/l/leader"), elected, registered, one_key]
+    host.keep_alive(PID, others, DROPPED)
+
+    assert "dropped" not in incident.run("scan /l/ --local --all --details")
+    assert "dropped" not in incident.run("scan /l/ --local -o json")
+
+
+@pytest.mark.parametrize(("other", "is_dropped"), [(DROPPED, True), (KEPT, False), (None, False)])
+def test_lease_of_two_processes_is_dropped_only_if_both_dropped_it(
+    incident, host, other, is_dropped
+):
+    host.keep_alive(OTHER_PID, [hold(incident, host, DROPPED)], other)
+
+    assert (FACT in unwrapped(incident.run("scan /l/ --local"))) is is_dropped
+
+
+@pytest.mark.parametrize("search", ["--local", f"--pid {PID}"])
+@pytest.mark.parametrize("limit", ["", "--max-hold 3s"])
+@pytest.mark.parametrize("lock_count", [1, 3])
+def test_printed_step_ends_the_lease_after_a_compaction(incident, host, search, limit, lock_count):
+    names = [f"/l/job/{number}" for number in range(lock_count)]
+    for name in names:
+        hold(incident, host, DROPPED, name)
+    compact(incident)
+    (step,) = revoke_steps(incident.run(f"scan /l/ {search} {limit}"))
+
+    answers = [str(lock_count)] if limit and names[1:] else names
+    screen = unwrapped(incident.run(step, "\n".join(answers) + "\n"))
+
+    assert (incident.status, incident.cluster.lease_ids) == (0, set())
+    assert (screen.count(FACT), screen.count(LOOKS_DROPPED)) == (len(answers), 1)
+
+
+def test_dropped_is_not_stored(incident, host):
+    lease = hold(incident, host, DROPPED)
+    compact(incident)
+    incident.run("scan /l/ --local")
+
+    screen = incident.run("scan /l/") + incident.run("revoke /l/job", "/l/job\n")
+
+    assert (incident.cluster.lease_ids, "dropped" in screen) == ({lease}, False)
+
+
+def test_dropped_lease_with_another_key_loses_only_the_lock(incident, host):
+    incident.cluster.put(b"/services/web-1", b"10.0.0.7:80", hold(incident, host, DROPPED))
+
+    incident.run("revoke /l/job --local", "/l/job\n")
+
+    assert keys_of(incident) == {"/services/web-1"}
+
+
+def test_dropped_mutex_that_is_named_like_a_leader_still_asks_which_write(incident, host):
+    hold(incident, host, DROPPED, "/l/leader")
+    compact(incident)
+
+    assert "you choose" in incident.run("revoke /l/leader --local --max-hold 3s", "\n")
+
+
+def test_how_release_keeps_a_dropped_lease(incident, host):
+    lease = hold(incident, host, DROPPED)
+
+    incident.run("revoke /l/job --local --how release", "/l/job\n")
+
+    assert (keys_of(incident), incident.cluster.lease_ids) == (set(), {lease})
+
+
+@pytest.mark.parametrize(("limit", "is_freed"), [("", False), ("--max-hold 3s", True)])
+@pytest.mark.parametrize("script", ["--yes", "--plan plan.json"])
+def test_script_ignores_dropped(incident, host, script, limit, is_freed):
+    lease = hold(incident, host, DROPPED)
+    compact(incident)
+
+    incident.run(f"revoke -p /l/ --local {limit} {script}")
+    if "--plan" in script:
+        incident.run("revoke --from-plan plan.json --yes")
+
+    assert incident.cluster.lease_ids == {lease}
+    assert (keys_of(incident) == {"/other"}) is is_freed
+
+
+def test_plan_without_a_terminal_does_not_promise_the_same_write_with_yes(incident, host):
+    hold(incident, host, DROPPED)
+
+    screen = unwrapped(incident.run("revoke -p /l/ --local --max-hold 3s"))
+
+    assert (FACT in screen, LOOKS_DROPPED in screen, "--yes" in screen) == (True, True, False)
+
+
+@pytest.mark.parametrize(("flags", "typed"), [("", "/l/job\n"), ("--yes", None)])
+@pytest.mark.parametrize("state", [KEPT, None])
+def test_kept_session_overrules_the_replay(incident, host, state, flags, typed):
+    lease = hold(incident, host, state)
+    (step,) = revoke_steps(incident.run("scan /l/ --local --max-hold 3s"))
+
+    incident.run(f"{step} {flags}", typed)
+
+    assert keys_of(incident) == set()
+    assert incident.cluster.lease_ids == ({lease} if state is KEPT else set())
+
+
+# Keyless leases
+
+
+@pytest.mark.parametrize(
+    ("count", "state", "has_step"),
+    [
+        (2, DROPPED, False),
+        (3, DROPPED, True),
+        (55, DROPPED, True),
+        (55, KEPT, False),
+        (55, None, False),
+    ],
+)
+def test_process_that_gains_none_has_a_step_only_for_three_dropped(
+    incident, host, count, state, has_step
+):
+    open_sessions(incident, host, count, state)
+    open_sessions(incident, host, 4, None, OTHER_PID)
+
+    screen = incident.run("scan /l/ --local")
+
+    step = f"lockdoctor revoke --prefix /l/ --sessions --pid {PID}"
+    assert list_session_steps(screen) == [step] * has_step
+    assert (str(OTHER_PID) in screen) is not has_step
+
+
+def leak_each_second(incident, host, pid, state=None):
+    cluster = incident.cluster
+    for second in range(1, 20):
+        cluster.at(cluster.now + second, partial(open_sessions, incident, host, 1, state, pid))
+
+
+def test_one_command_names_each_leaking_process_and_no_healthy_one(incident, host):
+    leak_each_second(incident, host, PID)
+    open_sessions(incident, host, 3, DROPPED, OTHER_PID)
+    healthy_pid = 500
+    open_sessions(incident, host, 4, None, healthy_pid)
+
+    screen = incident.run("scan /l/ --local")
+
+    (step,) = list_session_steps(screen)
+    assert step.endswith(f"--sessions --pid {PID} --pid {OTHER_PID}")
+    assert str(healthy_pid) not in screen
+
+
+def test_process_that_keeps_all_that_it_gains_is_named_but_has_no_step(incident, host):
+    leak_each_second(incident, host, PID, KEPT)
+
+    screen = unwrapped(incident.run("scan /l/ --local"))
+
+    assert (f"Holder: app{PID}" in screen, list_session_steps(screen)) == (True, [])
+
+
+@pytest.mark.parametrize("flags", ["", "--force"])
+def test_two_questions_for_each_process_leave_the_kept_sessions(incident, host, flags):
+    kept = open_sessions(incident, host, 4, KEPT)
+    open_sessions(incident, host, 55, DROPPED)
+    unknown = open_sessions(incident, host, 3)
+    open_sessions(incident, host, 5, DROPPED, OTHER_PID)
+
+    screen = unwrapped(incident.run(f"{SESSIONS} --pid {OTHER_PID} {flags}", "55\n\n5\n"))
+
+    assert incident.cluster.lease_ids == kept | unknown
+    assert f"[1/3] Revoke the 55 sessions that app{PID} (pid {PID}) has dropped?" in screen
+    assert "Left alone: 4 sessions that a process still has, as a pool would." in screen
+    assert "--force" not in screen
+
+
+def test_sessions_with_different_verdicts_still_take_two_questions(incident, host):
+    cluster = incident.cluster
+    open_sessions(incident, host, 3)
+    incident.lock("/l/job")
+
+    def give_up():
+        (lease,) = open_sessions(incident, host, 1)
+        incident.lock("/l/job", lease)
+        cluster.at(cluster.now + 1, partial(incident.unlock, "/l/job", lease))
+
+    for second in range(1, 6):
+        cluster.at(cluster.now + second, give_up)
+        cluster.at(cluster.now + second, partial(open_sessions, incident, host, 1))
+
+    assert incident.run(SESSIONS, "\n\n\n").count("Press Enter") == 2
+
+
+def test_dropped_session_that_is_used_by_its_id_is_spared(incident, host):
+    used, *_ = open_sessions(incident, host, 4, DROPPED)
+    incident.cluster.at(incident.cluster.now + 2, partial(incident.job, "/m/job", used))
+
+    incident.run(SESSIONS, "3\n")
+
+    assert incident.cluster.lease_ids == {used}
+
+
+def test_script_ignores_dropped_sessions(incident, host):
+    dropped = open_sessions(incident, host, 55, DROPPED)
+
+    incident.run(f"{SESSIONS} --yes")
+
+    assert incident.cluster.lease_ids == dropped
+
+
+def test_kept_session_over_the_idle_limit_is_selected(incident, host):
+    Path("lockdoctor.toml").write_text('max_idle_session = "3s"\n')
+    open_sessions(incident, host, 3, KEPT)
+
+    incident.run(f"{SESSIONS} --yes")
+
+    assert incident.cluster.lease_ids == set()
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_revoked"), [("", True), ("--yes", False), ("--yes --force", True)]
+)
+def test_kept_session_can_be_named_but_force_is_not_suggested(incident, host, flags, is_revoked):
+    (lease,) = open_sessions(incident, host, 1, KEPT)
+
+    screen = incident.run(f"revoke {lease:x} --local {flags}", None if flags else f"{lease:x}\n")
+
+    assert (not incident.cluster.lease_ids, "--force" in screen) == (is_revoked, False)
+
+
+# A profile's guess
+
+
+@pytest.mark.parametrize("state", [DROPPED, KEPT, None])
+def test_kept_sessions_are_no_leak_although_their_creators_have_exited(
+    incident, host, monkeypatch, state
+):
+    leases = {hold(incident, host, state), *open_sessions(incident, host, 4, state)}
+
+    async def read_profile(_):
+        return {lease: SessionCreator("app", lease, has_ended=True, frames=()) for lease in leases}
+
+    monkeypatch.setattr(ProcessPoll, "finish", read_profile)
+
+    findings = incident.json("scan /l/ --local")["findings"]
+
+    guesses = [it for it in findings if "opener-ended" in {fact["kind"] for fact in it["evidence"]}]
+    assert (len(findings), len(guesses)) == ((1, 0) if state is KEPT else (2, 2))
