@@ -65,7 +65,9 @@ def list_dropped(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
         return
     names = _name_targets(dropped)
     subject = f"Each holder of {names}" if dropped[1:] else f"The holder of {names}"
-    yield f"{subject if targets[1:] else 'It'} {describe_dropped(holds_lock=True)}"
+    if not targets[1:]:
+        subject = safe(dropped[0].process or subject)
+    yield f"{subject} {describe_dropped(holds_lock=True)}"
     planned = (*plan.targets, *plan.offered)
     if dropped[0] is next(it for it in planned if it.is_dropped and it.frees_lock):
         yield LOOKS_DROPPED

@@ -106,7 +106,7 @@ def build_question(
     """Build the question about some targets, which asks for a word, a name, an ID or a number."""
     first = targets[0]
     lines = [_wrap(number + _build_heading(targets))]
-    if not (targets[1:] or _is_dropped_keyless(first)):
+    if not (targets[1:] or first.is_dropped):  # the sentence on a dropped one names its process
         lines += map(_wrap, list_holders(targets))
     lines += map(_wrap, list_dropped(targets, plan))
     if first.question:

@@ -104,6 +104,17 @@ def test_printed_step_ends_the_lease_after_a_compaction(incident, host, search, 
     assert (screen.count(FACT), screen.count(LOOKS_DROPPED)) == (len(answers), 1)
 
 
+def test_question_about_a_dropped_lock_has_at_most_six_lines(incident, host, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "100")
+    hold(incident, host, DROPPED)
+
+    screen = incident.run("revoke /l/job --local --max-hold 3s", "\n")
+
+    question = screen.partition("Press Enter")[0].rpartition("Revoke /l/job")[2]
+    assert f"app{PID} (pid {PID}) {FACT}\n{LOOKS_DROPPED}" in question
+    assert len(question.splitlines()) <= 6
+
+
 def test_dropped_is_not_stored(incident, host):
     lease = hold(incident, host, DROPPED)
     compact(incident)
