@@ -1,11 +1,12 @@
 """
-Measure the CPU time of `scan --local` on a small Go process, and on one of 1 GB with 5,000 sessions.
+Measure the CPU time of `scan --local` on a small Go process, and on 1 GB with 5,000 sessions.
 
 Usage: python -m tests.benchmarks.go_heap [CHECKOUT...]
 
 The checkouts take turns, so other load on the machine affects them alike.
 """
 
+import json
 import statistics
 import subprocess
 import sys
@@ -13,20 +14,39 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from tests.benchmarks.scans import EXAMINED
 from tests.benchmarks.usage import BenchError, measured
-from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
 from tests.support.processes import programs
 
 ROUNDS = 3
 
+WITHOUT_TIME_LIMITS = """
+from lockdoctor.cli.main import run
+from lockdoctor.processes.local import local_source as source
+source.PROCESS_TIMEOUT_S = source.SESSIONS_TIMEOUT_S = source.TOTAL_TIMEOUT_S = 600
+run()
+"""
+"""On a busy machine, a search that ran out of time would look cheap."""
+
 
 def measure_scan(checkout: str, endpoint: str, pid: int) -> float:
     """Return the CPU seconds of one scan. It has no window, which would only add to both sides."""
-    scan = [*PROGRAM, "scan", "/sessions/", f"--endpoints={endpoint}", "--no-history", "--window=0"]
-    usage = measured(["env", "-C", checkout, *scan, "--local", "-o", "json"], statuses=(0, 1, 2))
-    if f'"pid": {pid}' not in usage.output:
-        raise BenchError(f"{checkout} did not find the process")
+    command = [
+        "env",
+        "-C",
+        checkout,
+        sys.executable,
+        "-c",
+        WITHOUT_TIME_LIMITS,
+        "scan",
+        "/sessions/",
+    ]
+    command += [f"--endpoints={endpoint}", "--no-history", "--window=0", "--timeout=10m"]
+    usage = measured([*command, "--local", "-o", "json"], statuses=EXAMINED)
+    report = json.loads(usage.output)
+    if not any(found["pid"] == pid and found["leases"] for found in report["local_processes"]):
+        raise BenchError(f"{checkout} did not find the process: {report['unseen']}")
     return usage.cpu_s
 
 

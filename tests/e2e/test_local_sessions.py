@@ -1,7 +1,7 @@
 """
 Whether a real Go program has dropped or kept its sessions, according to its collector.
 
-To try another Go release, run this module with LOCKDOCTOR_GO=go1.21.13.
+To try another Go release, run this module with GO_RELEASE=go1.21.13.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ class Program:
 
 @pytest.fixture
 def start(etcd_binary, tmp_path):
-    binary = programs.sessions(os.environ.get("LOCKDOCTOR_GO"))
+    binary = programs.sessions(os.environ.get("GO_RELEASE"))
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(EtcdServer(tmp_path / "etcd", binary=etcd_binary))
 
