@@ -4,8 +4,8 @@ import ast
 import warnings
 from collections.abc import Iterator
 
-UNPARSABLE = (SyntaxError, RecursionError, MemoryError)
-"""What `parse_python` raises. Python's parser raises the last two for deep nesting."""
+UNPARSABLE = (SyntaxError, ValueError, RecursionError, MemoryError)
+"""`ast` raises ValueError for a number of over 4,300 digits, and the last two for deep nesting."""
 
 
 def parse_python(source: bytes) -> ast.Module:

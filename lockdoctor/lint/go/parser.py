@@ -9,14 +9,11 @@ lazy from tree_sitter import Language, Node, Parser
 _BEFORE_TYPE_PARAMETERS = re.compile(rb"\nfunc ?\([^()]*\) ?[\w\x80-\xff]+(?=\[)")
 """Only a method starts a line. The literal `func(id string) Set[T]` looks the same."""
 
-_NEW = re.compile(rb"new(?<![\w.]new)(?=\()(?!\([A-Za-z][\w.]*\)|\(\w+ \*\w)")
-"""Leaves out the usual `new(T)`, and `new(c *Config)`, which declares a function of that name."""
-
-_STAND_INS_FOR_NEW = (b"new", b"  &", b"neW")
+_TAKES_TYPE = re.compile(rb"(?<![\w.])(?:new|make)(?=\((?!\w+ \*\w))")
 """
-The grammar takes only a type after `new`, so the first of these that parses replaces the word.
+The grammar takes only a type after these words, even if the program has its own `make`.
 
-The rules follow a value through `&(value)`. The last is for arguments with a comma.
+Leaves out `new(c *Config)`, which declares a function, and would pass for a product.
 """
 
 _BRACKET_OR_TEXT = re.compile(
@@ -38,15 +35,19 @@ def hide_new_syntax(source: bytes) -> bytes:
     for method in _BEFORE_TYPE_PARAMETERS.finditer(source):
         start, end = method.end(), _skip_brackets(source, method.end())
         hidden[start:end] = re.sub(rb"[^\n]", b" ", source[start:end])
-    for word in reversed(list(_NEW.finditer(source))):  # an inner call before the outer one
-        arguments = bytes(hidden[word.end() : _skip_brackets(source, word.end())])
-        fitting = (
-            stand_in
-            for stand_in in _STAND_INS_FOR_NEW
-            if not _parse(b"var _ = %b%b\n" % (stand_in, arguments)).has_error
-        )
-        hidden[word.start() : word.end()] = next(fitting, word[0])
+    for call in reversed(list(_TAKES_TYPE.finditer(source))):  # an inner one before the outer
+        arguments = bytes(hidden[call.end() : _skip_brackets(source, call.end())])
+        hidden[call.start() : call.end()] = _choose_stand_in(call[0], arguments)
     return bytes(hidden)
+
+
+def _choose_stand_in(word: bytes, arguments: bytes) -> bytes:
+    """Return text as long as a word, with which its call parses. If possible, that is the word."""
+    # The rules follow a value through `&(value)`. Arguments with a comma need an ordinary name.
+    for stand_in in (word, b"&".rjust(len(word)), word.swapcase()):
+        if not _parse(b"var _ = %b%b\n" % (stand_in, arguments)).has_error:
+            return stand_in
+    return word
 
 
 def _skip_brackets(source: bytes, start: int) -> int:

@@ -14,7 +14,8 @@ for _ in range(_MAX_NESTING):
     _ITEM = rb"(?:[^][(){}]|[\[({]%b*+[\])}])" % _ITEM
 
 _UNPACKING = re.compile(rb"([\[({]\s*)(\*\*?)(?=(?:(?!,)%b){1,200}?\sfor\s)" % _ITEM)
-_RECORD_PATTERN = re.compile(rb"\b(?:instanceof|case)\s+[\w.]+(?:<[^()]{0,80}>)?(?=\()%b" % _ITEM)
+_RECORD_PATTERN = re.compile(rb"\b(?:instanceof|case) +[\w.]+(?:<[^()]{0,80}>)?(?=\()%b" % _ITEM)
+"""The type is on the keyword's line, since a comment above a call can end in "case" too."""
 
 
 def hide_unpacking(python: bytes) -> bytes:

@@ -77,6 +77,7 @@ NEW_ARGUMENTS = (
 
 _HELD = "type Held struct{ mutex *concurrency.Mutex }"
 _EMBEDDING = "type base struct{ mutex *concurrency.Mutex }\n\ntype Held struct{ base }"
+_ORDER = "var order struct{ stock struct{ count int } }"
 _SEQUENCE = "func items(yield func(int) bool) {}"
 
 GO = {
@@ -93,6 +94,8 @@ GO = {
     "new of a variable": _go_with_helper(
         "&Held{mutex: new(m)}", "type Held struct{ mutex **concurrency.Mutex }", "(*h.mutex)"
     ),
+    "new of a field": _go("	work(new(order.stock.count))\n" + _GO_REST, _ORDER),
+    "function named make": _go("	make(n - 1)\n" + _GO_REST, "func make(n int) {}"),
     "new of a name": _go('	name := new("stock/7")\n' + _GO_REST.replace('"stock/7"', "*name")),
     "function named new": _go(
         '	new("a", &n)\n' + _GO_REST,
@@ -232,6 +235,9 @@ JAVA = {
     ),
     "several patterns in a case": _java(
         "switch (o) {\ncase Job.Stop _, Pair(_, _) -> {\nLOCK\n}\ndefault -> {}\n}"
+    ),
+    "comment that ends like a label": _java().replace(
+        "var key = locks.lock(KEY);", "Object key = null; // the usual case\nlocks.lock(Shelf.KEY);"
     ),
     "text block and Markdown comment": _java('/// `lock`\nvar text = """\n  "a"\n  """;\nLOCK'),
 }
