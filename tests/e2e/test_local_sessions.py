@@ -49,6 +49,7 @@ class Program:
         events = {LeaseId(int(e["lease"], 16)): e for e in self.process.wait_for("lease")}
         search = LocalProcesses([self.pid], [], discover=False).search(events, [])
         (found,) = asyncio.run(search).local
+        hash(found)  # a scan uses processes as keys
         lasting = {lease for lease, event in events.items() if event["truth"] != "short-life"}
         assert lasting <= found.leases
         return [
