@@ -95,7 +95,16 @@ def test_syntax_error_is_reported_and_rest_of_file_is_linted() -> None:
 PYTHON_LEAK = "def f(c):\n    lock = c.lock('a')\n    if lock.acquire():\n        return\n"
 IMPORTED_LEAK = PYTHON_LEAK.replace("f(c)", "f()")
 CLIENT = "import etcd3\nc = etcd3.client()\n"
-ACQUIRE = "lk, err := locks.Acquire(ctx, sku)\nif err != nil {\nreturn err\n}\nreturn nil"
+ACQUIRE = """
+    lk, err := locks.Acquire(ctx, sku)
+    if err != nil {
+        return err
+    }
+    if g() {
+        return nil
+    }
+    return lk.Release()
+"""
 
 
 def module(helper=HANDLE, body=ACQUIRE):
@@ -184,6 +193,8 @@ class TestWholeRun:
         assert run_lint("a.py")[0] == 3
 
     def test_broken_helper_counts_although_only_its_caller_is_linted(self):
+        write(module())
+        assert run_lint("app")[0] == 1
         write(module(HANDLE.replace("m.Lock(ctx)", "m.Lock ctx")))
 
         status, text = run_lint("app")
