@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from tests.support.commands.incident import revoke_steps
 from tests.support.commands.scan import PROGRAM, run_in_process, scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import build
@@ -49,7 +50,7 @@ def list_dropped(verdicts):
 def follow_step(step, answer):
     """Run a step, confirm only the questions that say "dropped", and return the questions."""
     questions = []
-    with ForegroundProcess([*PROGRAM, *shlex.split(step)]) as revoke:
+    with ForegroundProcess([*PROGRAM, *shlex.split(step)[1:]]) as revoke:
         while revoke.process.poll() is None:
             revoke.printed += revoke.read_for(0.1)
             if revoke.printed.endswith(b"to confirm: "):
@@ -77,9 +78,8 @@ def test_printed_steps_end_the_dropped_sessions_and_nothing_else(
         before = scan(server.endpoint, b"/bakery/", "--local", "--window=0").document
         flags = ("--local", f"--endpoints={server.endpoint}", "--history=history.sqlite3")
         screen = run_in_process(["scan", "/bakery/", *flags], COLUMNS="200")["stdout"]
-        free, end_sessions = re.findall(
-            r"lockdoctor (revoke .*?)(?:   \(.*)?$", screen, re.MULTILINE
-        )
+        assert len(revoke_steps(screen)) == 2, screen
+        free, end_sessions = revoke_steps(screen)
         lock_questions = follow_step(free, LEAK)
         session_questions = follow_step(end_sessions, LEAKED_SESSIONS)
 
@@ -91,7 +91,7 @@ def test_printed_steps_end_the_dropped_sessions_and_nothing_else(
     pid = leaked["pid"]
     dropped = {lock["name"]: set(list_dropped(lock["verdicts"])) for lock in before["locks"]}
     assert dropped == {LEAK: {pid}, JOB: set(), LEADER: set()}
-    keyless = [session["verdict"] for session in before["sessions"]]
+    keyless = before["sessions"]
     assert (list_dropped(keyless), len(keyless)) == (
         [pid] * LEAKED_SESSIONS,
         LEAKED_SESSIONS + 2 * POOL,

@@ -97,6 +97,11 @@ def sending_orders(address: str) -> Iterator[None]:
             caller.join()
 
 
+def collect_garbage(address: str) -> None:
+    with urllib.request.urlopen(f"http://{address}/debug/pprof/heap?gc=1") as response:
+        response.read()
+
+
 def count_goroutines(address: str) -> int:
     with urllib.request.urlopen(f"http://{address}/debug/pprof/goroutine?debug=1") as response:
         return int(response.readline().split()[-1])
@@ -126,6 +131,8 @@ def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
 
         assert user.paste(free_lock, lambda _: ORDERS).code == 0
         assert cluster.read_keys(ORDERS) == {}
+        # The requests that were waiting at Go's last collection are kept until its next one.
+        collect_garbage(address)
         leaked = cluster.read_leases() - {idle}
         ended = user.paste(end_sessions, lambda screen: re.findall(r"type\s(\d+)", screen)[-1])
 
