@@ -322,10 +322,12 @@ class FakeCluster:
             if position <= self._compacted:
                 yield WatchGap(seen_at=self._clock.now(), why="etcd was compacted")
                 position = self._compacted + 1
+            # The reader may pause between two events. What is written meanwhile comes next round.
+            revision = self._revision
             for event in self._events(prefix, position):
                 progress_at = self._clock.now() + PROGRESS_S
                 yield event
-            position = max(position, self._revision + 1)
+            position = max(position, revision + 1)
             if self._clock.now() >= progress_at:
                 progress_at = self._clock.now() + PROGRESS_S
                 yield WatchProgress(seen_at=self._clock.now(), revision=position - 1)
