@@ -1,7 +1,15 @@
 """The protocols through which a run uses the cluster, the history, the clock and the display."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Sequence,
+)
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
@@ -165,6 +173,10 @@ class History(Protocol):
 
     def load_cached_verdicts(self, query: HistoryQuery) -> StoredCache:
         """Return the cached verdicts of these keys, and the leases that have keys elsewhere."""
+        ...
+
+    def load_freed(self, cluster_id: int, addresses: Collection[str]) -> frozenset[Hold]:
+        """Return the holds that lockdoctor has force-released lately, even during this run."""
         ...
 
     def record(self, run: RunRecord) -> Sequence[PastHold]:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from functools import partial
 
+from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.cached_verdicts import StoredCache
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.notifications import AlertRecord, StoredNotification, UpdateAlertRecord
@@ -76,6 +77,12 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         return self._run_with_retry(
             lambda connection: load_cached_verdicts(connection, self._anchor, query),
             "ISOLATION LEVEL REPEATABLE READ",
+        )
+
+    def load_freed(self, cluster_id: int, addresses: Collection[str]) -> frozenset[Hold]:
+        """Return the holds that lockdoctor has force-released lately, even during this run."""
+        return self._run_with_retry(
+            lambda connection: loading.load_freed_holds(connection, cluster_id, addresses)
         )
 
     def record(self, run: RunRecord) -> list[PastHold]:

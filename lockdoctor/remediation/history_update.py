@@ -25,6 +25,31 @@ HOLD_ENDED_RESULTS = frozenset({Result.DONE, Result.PARTLY, Result.UNKNOWN})
 MAX_CONFIRMED_REVOKES = 1000
 """How many of a cluster's latest confirmed revokes the history keeps."""
 
+RECORD_COST_FACTOR = 10
+"""The next record waits this many times what the last took, so a locked history delays little."""
+
+
+class ReleaseRecorder:
+    """Records force-releases while a plan runs. `watch` and `serve` wait only 2s for each."""
+
+    def __init__(self, run: Run[SetupFlags], cluster_id: int, *, is_confirmed: bool) -> None:
+        self._record = partial(record_released_holds, run, cluster_id, is_confirmed=is_confirmed)
+        self._clock = SystemClock()
+        self._unrecorded: list[ActionResult[Target]] = []
+        self._next_at = 0.0
+
+    def add(self, result: ActionResult[Target]) -> None:
+        """Record a result now, or with a later one if the history is slow."""
+        self._unrecorded.append(result)
+        if self._clock.now() >= self._next_at:
+            self.flush()
+
+    def flush(self) -> None:
+        """Record the results that are not yet recorded."""
+        results, self._unrecorded, began_at = self._unrecorded, [], self._clock.now()
+        self._record(results)
+        self._next_at = began_at + RECORD_COST_FACTOR * (self._clock.now() - began_at)
+
 
 def record_released_holds(
     run: Run[SetupFlags],

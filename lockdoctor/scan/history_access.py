@@ -162,6 +162,17 @@ class RunHistory:
             return self._history.load_cached_verdicts(self._build_query(status, snapshots, keys))
         return StoredCache()
 
+    def load_freed(self, cluster_id: int) -> frozenset[Hold] | None:
+        """Load the holds that lockdoctor has force-released; None without a usable history."""
+        # A database that is down can take seconds to fail, so a run does not ask it again.
+        if self._history is None or self._failures:
+            return None
+        try:
+            return self._history.load_freed(cluster_id, self._request.addresses)
+        except HistoryError as error:
+            self._note_failure(Part.HISTORY, error)
+            return None
+
     def _build_query(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot], keys: Sequence[LockKey]
     ) -> HistoryQuery:

@@ -5,7 +5,7 @@ Simulating those days would take minutes per world, so list_past_holds() compute
 tests/simulation/test_earlier_runs.py compares it with what real runs store.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -126,6 +126,10 @@ class EarlierRuns:
     def load_cached_verdicts(self, query: HistoryQuery) -> StoredCache:
         """Load cached verdicts from the wrapped store."""
         return self._store.load_cached_verdicts(query)
+
+    def load_freed(self, cluster_id: int, addresses: Collection[str]) -> frozenset[Hold]:
+        """Load the force-released holds from the wrapped store."""
+        return self._store.load_freed(cluster_id, addresses)
 
     def record(self, run: RunRecord) -> Sequence[PastHold]:
         """Store a run."""

@@ -55,7 +55,7 @@ from lockdoctor.output.messages.run_notes import note_text, similar_prefix_text
 from lockdoctor.remediation.bootstrap import RemediationRunner
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
-from lockdoctor.remediation.history_update import record_released_holds
+from lockdoctor.remediation.history_update import ReleaseRecorder
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.not_found import explain_not_found, look_up_name_records
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -343,6 +343,7 @@ async def _execute_and_verify(
     options = _build_execution_options(run, plan)
     results: list[ActionResult[Target]] = []
     will_watch = run.will_prompt and flags.verify_s is None
+    recorder = ReleaseRecorder(run.setup, plan.cluster_id, is_confirmed=run.will_prompt)
 
     def on_result(result: ActionResult[Target]) -> None:
         results.append(result)
@@ -355,11 +356,12 @@ async def _execute_and_verify(
             print_message(
                 f"{progress}: {format_target_name(result.target)}: {RESULT_MESSAGES[result.result]}"
             )
+        recorder.add(result)
 
     if flags.yes:
         _print(run, [""])
     report = await execute_plan(context, plan, options, stop, on_result)
-    record_released_holds(run.setup, plan.cluster_id, report.results, is_confirmed=run.will_prompt)
+    recorder.flush()
     if will_watch:
         await _watch_handovers(run, report, context, stop)
     last_scan = find_last_scan(run.setup, plan.cluster_id)

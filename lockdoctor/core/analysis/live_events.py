@@ -16,7 +16,7 @@ from lockdoctor.core.evidence.cluster_changes import (
     LeaderEnded,
 )
 from lockdoctor.core.evidence.queue import Ending
-from lockdoctor.core.inference.hold_end import has_expired
+from lockdoctor.core.inference.hold_end import MAX_BRIEF_HOLD_S, has_expired
 from lockdoctor.core.inference.queue_activity import KeyMove, Move, Queues, apply_event
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
@@ -127,7 +127,7 @@ class LiveState(Struct, frozen=True, kw_only=True):
 
 
 MAX_END_SAMPLE_WAIT_S = 2.0
-"""How long an event waits for the lease sample that shows how a hold ended."""
+"""How long an event waits for the lease sample or the record that shows how a hold ended."""
 
 _KIND_BY_MOVE = {
     Move.TOOK: EventKind.TAKEN,
@@ -152,17 +152,37 @@ class LockEventTranslator:
         """Start from the locks of a snapshot that was read at `since`."""
         self._queues = Queues(locks, since, policy.recipes)
         self._policy = policy
-        # How many watch events earlier calls of translate() have applied to the queues.
+        # How many watch events earlier calls of consume() have applied to the queues.
         self._consumed_count = 0
         self._has_gap = False
         # Queue changes that are not yet yielded, each with the watch event that caused it.
         self._pending: deque[tuple[KeyPut | KeyDeleted, KeyMove]] = deque()
 
+    def consume(self, watch_events: Sequence[WatchEvent]) -> None:
+        """Take in all events since the snapshot, including those of earlier calls."""
+        for event in watch_events[self._consumed_count :]:
+            self._has_gap |= isinstance(event, WatchGap)  # after a gap, the queues are unreliable
+            if isinstance(event, KeyPut | KeyDeleted) and not self._has_gap:
+                self._pending += ((event, move) for move in apply_event(self._queues, event))
+        self._consumed_count = len(watch_events)
+
+    @property
+    def has_end_to_explain(self) -> bool:
+        """Whether an end that is not yet yielded may have been a force-release."""
+        return any(self._may_be_forced(move) for _, move in self._pending)
+
+    def _may_be_forced(self, move: KeyMove) -> bool:
+        """Return whether a hold has ended that existed long enough for `revoke` to act on it."""
+        if move.move is not Move.ENDED:
+            return False
+        ended = self._queues.states[move.queue].ended.get(move.key.hold)
+        return ended is not None and (ended.lived_s is None or ended.lived_s > MAX_BRIEF_HOLD_S)
+
     def translate(
         self,
-        watch_events: Sequence[WatchEvent],
         traces: Mapping[LeaseId, RenewalTrace],
         prior_runs: PriorRuns,
+        freed: frozenset[Hold] | None,
         flush_until: float,
     ) -> Iterator[LockEvent]:
         """
@@ -172,20 +192,20 @@ class LockEventTranslator:
         ended. All later events are delayed too, to preserve their order.
 
         Args:
-            watch_events: All events since the snapshot, including those of earlier calls.
+            freed: The holds that lockdoctor has force-released by now; None if that is not known.
             flush_until: An end that was seen by this time is yielded even if its cause is unknown.
         """
-        for event in watch_events[self._consumed_count :]:
-            self._has_gap |= isinstance(event, WatchGap)  # after a gap, the queues are unreliable
-            if isinstance(event, KeyPut | KeyDeleted) and not self._has_gap:
-                self._pending += ((event, move) for move in apply_event(self._queues, event))
-        self._consumed_count = len(watch_events)
+        forced = prior_runs.forced | (freed or frozenset())
         while self._pending:
             event, move = self._pending[0]
             # Every move but the end of a hold maps directly to an event kind.
-            kind = _KIND_BY_MOVE.get(move.move) or self._describe_end(move, traces, prior_runs)
+            kind = _KIND_BY_MOVE.get(move.move) or self._describe_end(move, traces, forced)
             # ENDED means that the cause is still unknown; a later lease sample may show it.
-            if kind is EventKind.ENDED and event.seen_at > flush_until:
+            # A force-release looks like an unlock until `revoke` has stored it, after its write.
+            is_open = kind is EventKind.ENDED or (
+                kind is EventKind.RELEASED and freed is not None and self._may_be_forced(move)
+            )
+            if is_open and event.seen_at > flush_until:
                 return
             self._pending.popleft()
             # Only the lock's kind and ID are needed, so build it without keys.
@@ -200,13 +220,13 @@ class LockEventTranslator:
                 yield built
 
     def _describe_end(
-        self, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace], prior_runs: PriorRuns
+        self, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace], forced: frozenset[Hold]
     ) -> EventKind:
         """Return the kind of event for a hold that ended."""
         ended = self._queues.states[move.queue].ended.get(move.key.hold)
         if ended is None:  # a key of another lock, which only blocked this one
             return EventKind.ENDED
-        return _KIND_BY_ENDING[self._queues.decide_end(ended, traces, prior_runs.forced).how.ending]
+        return _KIND_BY_ENDING[self._queues.decide_end(ended, traces, forced).how.ending]
 
 
 def _build_event(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.analysis.live_events import EndedFinding, LiveState
+from lockdoctor.core.analysis.live_events import EndedFinding, EventKind, LiveState, LockEvent
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.locks import Hold, LockId, Recipe
@@ -238,6 +238,33 @@ def test_hold_that_revoke_stored_first_gets_the_length_that_the_watch_timed(tmp_
     (past,) = stored_holds(server)
     assert (past.ending, past.was_reported) == (Ending.FORCE_RELEASED, True)
     assert past.length_bounds_s == pytest.approx((90, 90), abs=1)
+
+
+@pytest.mark.parametrize("began_s", [0, 2], ids=["before the scan", "during the scan"])
+@pytest.mark.parametrize(
+    ("is_forced", "kind"), [(True, EventKind.REVOKED), (False, EventKind.RELEASED)]
+)
+def test_event_says_revoked_if_revoke_stores_the_hold_just_after_its_write(
+    tmp_path, began_s, is_forced, kind
+):
+    def store(_: FakeCluster, server: Server, hold: Hold) -> None:
+        with server.open_history() as history:
+            freed = ForceReleasedHold(hold, LockId(b"/l/a", Recipe.GO_MUTEX))
+            history.note_freed(server.cluster.cluster_id, [freed])
+
+    def acquire(cluster: FakeCluster, server: Server) -> None:
+        hold = Hold(lock(cluster, b"/l/a", cluster.session(60)), cluster.revision)
+        server.after(92, lambda cluster: cluster.delete(hold.key))
+        server.after(93.5, store, server, hold if is_forced else hold._replace(create_revision=1))
+
+    async def scenario() -> list[LockEvent]:
+        server = Server(tmp_path)
+        server.after(began_s, acquire, server) if began_s else acquire(server.cluster, server)
+        return [event for state in await server.states(100) for event in state.events]
+
+    events = run(scenario())
+
+    assert [event.kind for event in events if event.ended_hold] == [kind]
 
 
 def stored_holds(server: Server) -> list[PastHold]:

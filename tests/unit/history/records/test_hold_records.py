@@ -263,6 +263,17 @@ def test_force_release_overrides_what_a_watch_saw(
     assert load_prior_runs_at(path, at(8), revision=10**6, holds=()).forced == {hold(0)}
 
 
+def test_force_released_hold_is_loaded_at_once_for_its_own_cluster(path: HistoryLocation) -> None:
+    stored(path, run_at(1, 0))
+    with open_history(path, a_clock(at(2))) as server, open_history(path, a_clock(at(2))) as revoke:
+        assert server.load_freed(CLUSTER, ()) == set()
+
+        revoke.note_freed(CLUSTER, [ForceReleasedHold(hold(0), ORDERS)])
+
+        assert server.load_freed(CLUSTER, ()) == {hold(0)}
+        assert server.load_freed(CLUSTER + 1, ()) == set()
+
+
 def test_hold_that_may_have_been_force_released_is_no_release(path: HistoryLocation) -> None:
     for run in (run_at(0), run_at(1, 0)):
         stored(path, run)
