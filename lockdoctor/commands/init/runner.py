@@ -164,7 +164,7 @@ def _set_up(
     setup = replace(setup, saved=cron_line.list_file_prefixes(config))
     flags, cluster = run.flags, clusters.select_cluster(config, run.flags, os.environ)
     if setup.has_answers and all(map(cluster.build_policy({}).specific_kind_of, setup.scanned)):
-        flags = dataclasses.replace(flags, kind=None)  # the file now has the kind of each named key
+        flags = dataclasses.replace(flags, **Limits(kind=None))  # the file now has each key's kind
     flags = _choose_line_limits(flags, setup, out, is_answer=survey.answered is not None)
     policy = cluster.build_policy(flags.limits())
     if warnings := list(coverage.list_silent_leaks(survey.families, tables, policy)):
