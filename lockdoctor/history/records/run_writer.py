@@ -1,6 +1,7 @@
 """Run the queries that store one run, with the parameters that they all share."""
 
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from typing import Any
 
 from msgspec import Struct
@@ -9,7 +10,7 @@ from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.queries import Connection, Cursor, sql
 
 
-class RunWriter(Struct, frozen=True, kw_only=True):
+class RunWriter(Struct, frozen=True, kw_only=True, dict=True):
     """Runs the named queries that store one run, inside the caller's transaction."""
 
     connection: Connection
@@ -32,4 +33,8 @@ class RunWriter(Struct, frozen=True, kw_only=True):
 
     def to_stored_clock(self, timestamp: float) -> float:
         """Convert a time of this run to the stored clock that its rows refer to."""
-        return self.timeline.to_stored_clock(self.shared_params["clock_id"], timestamp)
+        return timestamp - self._shift_s
+
+    @cached_property
+    def _shift_s(self) -> float:
+        return self.timeline.find_shift_s(self.shared_params["clock_id"])
