@@ -7,7 +7,7 @@ span's allocation bits, and `freeindex` returns to 0. The allocator then hands o
 slots in order, and advances only `freeindex`. Source: mspan.isFree in runtime/mbitmap.go, and
 sweepLocked.sweep in runtime/mgcsweep.go.
 
-The Green Tea collector (Go 1.25 and later) marks small objects in bits at the end of their span.
+The Green Tea collector (the default since Go 1.26) marks small objects in bits at the end of their span.
 Its sweep copies those to the allocation bits, so only the number of slots differs.
 """
 

@@ -37,16 +37,14 @@ RUNTIME_LAYOUTS = frozendict(
 )
 """The layouts by minor version: 27 is Go 1.27."""
 
-_TESTED_EXPERIMENTS = frozenset({"greenteagc", "nogreenteagc"})
-"""Any other GOEXPERIMENT may change the layout or the collector."""
-
 _FIRST_WITH_SPLIT_GROUPS = 28
 
 
 def find_runtime_layout(file: BinaryIO) -> RuntimeLayout | None:
     """Return the layout of a 64-bit Go binary's runtime; None unless such a build was tested."""
     build = go_binary.read_build(file)
-    is_tested = build.is_amd64 and build.experiments <= _TESTED_EXPERIMENTS
+    # A GOEXPERIMENT may change the layout or the collector.
+    is_tested = build.is_amd64 and not build.experiments
     return RUNTIME_LAYOUTS.get(build.minor_version) if is_tested else None
 
 

@@ -56,9 +56,8 @@ def read(tmp_path):
     ("version", "minor"),
     [
         ("go1.21.13", 21),
-        ("go1.25.1 X:greenteagc", 25),
+        ("go1.25rc1", 25),
         ("go1.27.5", 27),
-        ("go1.27.5-X:nogreenteagc", 27),
     ],
 )
 def test_tested_release_has_its_own_layout(read, version, minor):
@@ -82,6 +81,7 @@ def test_session_of_an_older_client_is_smaller(read):
         {"version": "go1.28rc1"},
         {"version": "go1.270"},
         {"version": "unknown"},
+        {"version": "go1.25.1 X:greenteagc"},
         {"version": "go1.27.5-X:nogreenteagc,runtimefreegc"},
         {"machine": ARM64},
         {"structs": (OPTIONS,)},
