@@ -151,7 +151,7 @@ def list_struct_fields(file: BinaryIO, first_name: str, count: int) -> list[dict
             if (address := _find_address(data, name_at)) is None:
                 continue
             for first in _find_all(data, struct.pack("<Q", address)):
-                fields = {}
+                fields: dict[str, int] = {}
                 for index in range(count):
                     name, offset = _STRUCT_FIELD.unpack_from(
                         data, first + index * _STRUCT_FIELD.size
