@@ -7,8 +7,8 @@ span's allocation bits, and `freeindex` returns to 0. The allocator then hands o
 slots in order, and advances only `freeindex`. Source: mspan.isFree in runtime/mbitmap.go, and
 sweepLocked.sweep in runtime/mgcsweep.go.
 
-The Green Tea collector (the default since Go 1.26) marks small objects in bits at the end of their span.
-Its sweep copies those to the allocation bits, so only the number of slots differs.
+The Green Tea collector (the default since Go 1.26) marks small objects in bits at the end of their
+span. Its sweep copies those to the allocation bits, so only the number of slots differs.
 """
 
 from enum import Enum, auto

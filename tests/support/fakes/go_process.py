@@ -17,14 +17,28 @@ _ARENA_INDEX, _ARENAS, _SPANS = _RUNTIME, _RUNTIME + (1 << 30), _RUNTIME + (1 <<
 _OS_PAGE = 4096
 
 SPAN_FIELDS_1_21 = {
-    "startAddr": (24, 8), "npages": (32, 8), "freeindex": (48, 8), "nelems": (56, 8),
-    "allocBits": (72, 8), "sweepgen": (96, 4), "allocCount": (104, 2),
-    "spanclass": (106, 1), "state": (107, 1), "elemsize": (112, 8),
+    "startAddr": (24, 8),
+    "npages": (32, 8),
+    "freeindex": (48, 8),
+    "nelems": (56, 8),
+    "allocBits": (72, 8),
+    "sweepgen": (96, 4),
+    "allocCount": (104, 2),
+    "spanclass": (106, 1),
+    "state": (107, 1),
+    "elemsize": (112, 8),
 }
 SPAN_FIELDS_1_22 = {
-    "startAddr": (24, 8), "npages": (32, 8), "freeindex": (48, 2), "nelems": (50, 2),
-    "allocBits": (64, 8), "sweepgen": (88, 4), "allocCount": (96, 2),
-    "spanclass": (98, 1), "state": (99, 1), "elemsize": (104, 8),
+    "startAddr": (24, 8),
+    "npages": (32, 8),
+    "freeindex": (48, 2),
+    "nelems": (50, 2),
+    "allocBits": (64, 8),
+    "sweepgen": (88, 4),
+    "allocCount": (96, 2),
+    "spanclass": (98, 1),
+    "state": (99, 1),
+    "elemsize": (104, 8),
 }
 """The offset and size of the fields of an mspan, from the debug information of real programs."""
 
@@ -78,9 +92,14 @@ class FakeGoMemory(ProcessMemory):
         self.put(arena_address + self.layout.arena_spans + 8 * first_page, *[span] * page_count)
         self.write(span + 256, sum(1 << index for index in survivors).to_bytes(128, "little"))
         usual = {
-            "startAddr": start, "npages": page_count, "state": 1, "allocBits": span + 256,
-            "elemsize": slot_bytes, "nelems": page_count * PAGE_BYTES // slot_bytes,
-            "freeindex": free_index, "allocCount": len({*survivors, *range(free_index)}),
+            "startAddr": start,
+            "npages": page_count,
+            "state": 1,
+            "allocBits": span + 256,
+            "elemsize": slot_bytes,
+            "nelems": page_count * PAGE_BYTES // slot_bytes,
+            "freeindex": free_index,
+            "allocCount": len({*survivors, *range(free_index)}),
         }
         self.change_span(start, **usual | fields)
         return start
