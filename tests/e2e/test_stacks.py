@@ -96,7 +96,9 @@ def test_inlined_closures_and_generic_methods_get_their_code_and_stack(
         scan = ["scan", "/plant/", "--endpoints", server.endpoint, "--source=."]
         screen = run_in_process([*scan, *(f"--{it}={info[it]}" for it in flags)])["stdout"]
 
-    assert dict(re.findall(r"/plant/(\w+)/1\n.*\n +Code: +\S+ +(\w+)", screen)) == {
+    # The leak also gets a Session line, if Go has collected by now.
+    block = r"/plant/(\w+)/1\n.*\n(?: +Session: .*\n)? +Code: +\S+ +(\w+)"
+    assert dict(re.findall(block, screen)) == {
         "blend": "Blend",
         "age": "Age",
         "update": "Update",
