@@ -467,14 +467,12 @@ def session_without_leak(facts: Facts, request: Request) -> Risk:
     """
     No session leak was found, so the lease may belong to a pool, or to a process between two locks.
 
-    A named lease must itself be part of the leak. With --pid, a prompt needs no leak, because
-    sessions stop leaking, and look like a pool, as soon as the lock that they waited for is freed.
+    With --pid, a prompt needs no leak, because sessions stop leaking, and look like a pool, as soon
+    as the lock that they waited for is freed.
     """
-    if request.pids and request.may_ask:
+    if facts.has_session_leak or (request.pids and request.may_ask):
         return None
-    is_named = find_scope(facts, request) is Scope.NAME
-    is_suspected = facts.is_in_session_leak if is_named else facts.has_session_leak
-    return None if is_suspected else reasons.NotFlagged(facts.verdict)
+    return reasons.NotFlagged(facts.verdict)
 
 
 def session_not_abandoned(facts: Facts, request: Request) -> Risk:
