@@ -6,7 +6,7 @@ import pytest
 
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.remediation import prompt, proof_watch
+from lockdoctor.remediation import executor, prompt, proof_watch
 from tests.support.commands.incident import keys_of, unwrapped
 from tests.support.commands.races import after_first_write
 
@@ -145,3 +145,16 @@ def test_waiter_that_acquires_its_lock_while_the_watch_catches_up_is_spared(inci
         incident.run(f"revoke {keys} --force --yes")
 
     assert (keys_of(incident), incident.status) == ({f"/shop/b/{waiter:x}"}, 1)
+
+
+def test_job_just_before_the_first_write_loses_the_proof(incident, monkeypatch):
+    session, reread = incident.lock(LOCK), executor.reread_target
+    monkeypatch.setattr(
+        executor,
+        "reread_target",
+        lambda *args: (incident.job("/shop/b", session), reread(*args))[1],
+    )
+
+    incident.run(f"revoke {LOCK} {OVER} --yes")
+
+    assert (keys_of(incident), incident.status) == ({f"{LOCK}/{session:x}"}, 1)

@@ -1,5 +1,7 @@
 """The facts that decide what a write may delete, each beside its nearest case."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.support.commands.incident import keys_of
@@ -7,10 +9,10 @@ from tests.support.commands.incident import keys_of
 A, B, JOB = "/shop/a", "/shop/b", "/shop/job"
 
 
-def form_deadlock(incident, ttl_s=15):
-    """Let two sessions each hold one of A and B, and wait for the other. Return A's holder."""
-    first, second = (incident.lock(name, incident.cluster.session(ttl_s)) for name in (A, B))
-    incident.lock(B, first), incident.lock(A, second)
+def form_deadlock(incident, names=(A, B), ttl_s=15):
+    """Let two sessions each hold one lock, and wait for the other. Return the first session."""
+    first, second = (incident.lock(name, incident.cluster.session(ttl_s)) for name in names)
+    incident.lock(names[1], first), incident.lock(names[0], second)
     return first
 
 
@@ -26,3 +28,91 @@ def test_hold_that_the_scan_could_not_classify_keeps_its_session_from_being_offe
     incident.run(f"revoke {A} -p /shop/ --window 5s", "deadlock\n\n")
 
     assert (f"{A}/{session:x}" in keys_of(incident)) is has_job
+
+
+def test_every_answer_counts_when_a_leak_stands_beside_two_deadlocks(incident):
+    form_deadlock(incident), form_deadlock(incident, ("/shop/c", "/shop/d"))
+    leak = incident.lock(JOB)
+
+    incident.run("revoke -p /shop/ --max-hold 1s", f"{JOB}\ndeadlock\ndeadlock\n")
+
+    assert (len(incident.cluster.lease_ids), leak in incident.cluster.lease_ids) == (2, False)
+
+
+def test_session_that_needs_a_question_for_each_lock_keeps_no_later_leak_from_the_plan(incident):
+    cluster = incident.cluster
+    session, other = incident.lock(A), incident.lock("/other/b")
+    incident.lock(B, session), incident.lock(JOB)
+    for name, waiter in ((A, other), ("/other/b", session)):
+        for delay_s in range(1, 60, 2):
+            cluster.at(cluster.now + delay_s, lambda n=name, w=waiter: incident.job(n, w))
+
+    incident.run("revoke -p /shop/ --how release --max-hold 1s", "2\nq\n")
+
+    assert {key.rpartition("/")[0] for key in keys_of(incident)} == {A, "/other/b"}
+
+
+def test_expiring_lease_is_left_alone_and_hides_no_later_session(incident):
+    expiring, _ = incident.cluster.grant(3600), incident.cluster.session(15)
+
+    incident.run("revoke --sessions -p /shop/ --force --window 20s --yes")
+
+    assert incident.cluster.lease_ids == {expiring}
+
+
+def test_role_for_exactly_one_key_frees_that_lock(incident):
+    incident.cluster.put(JOB.encode(), b"worker-1", incident.cluster.session(15))
+    incident.cluster.denied_prefixes.add(f"{JOB}/".encode())
+
+    incident.run(f"revoke -p {JOB} --kind lock --max-hold 1s --yes")
+
+    assert keys_of(incident) == set()
+
+
+@pytest.mark.parametrize(
+    ("key", "config", "is_offered"),
+    [
+        (b"/services/web", "", True),
+        (b"/shop/api.rpc/%d", "", True),  # go-zero's registration: any replica has one
+        (b"/service/main/leader", "", False),  # Patroni's
+        (b"/app/primary", '[[lock]]\nname = "/app/primary"\nkind = "election"\n', False),
+        (b"/app/primary", '[[lock]]\nname = "/app/primary"\nkind = "registration"\n', True),
+    ],
+)
+def test_session_is_offered_with_a_registration_but_not_with_a_leadership(
+    incident, key, config, is_offered
+):
+    Path("lockdoctor.toml").write_text(config)
+    session = form_deadlock(incident)
+    incident.cluster.put(key % session if b"%" in key else key, b"192.0.2.7:80", session)
+
+    incident.run(f"revoke {A} --max-hold 1s", "deadlock\n\n")
+
+    assert (session not in incident.cluster.lease_ids) is is_offered
+
+
+@pytest.mark.parametrize(
+    ("key", "is_revoked"), [(b"/vt/ks/locks/%d", True), (b"/shop/a/%x", False)]
+)
+def test_only_a_client_with_a_lease_for_each_hold_loses_it_after_a_compaction(
+    incident, key, is_revoked
+):
+    lease = incident.cluster.grant(15, 0x694D77AA9E38260F)
+    incident.cluster.renew_every(lease, 5)
+    incident.cluster.put(key % lease, b"", lease)
+    incident.cluster.put(b"/other", b"a later write"), incident.cluster.compact()
+
+    incident.run(f"revoke --lock-key {(key % lease).decode()} --max-hold 1s --yes")
+
+    assert (keys_of(incident), lease not in incident.cluster.lease_ids) == ({"/other"}, is_revoked)
+
+
+@pytest.mark.parametrize("has_limit", [True, False])
+def test_overwritten_key_is_refused_only_if_its_age_is_the_evidence(incident, has_limit):
+    cluster = incident.cluster
+    for value in (b"worker-1", b"worker-2"):
+        cluster.put(JOB.encode(), value, cluster.session(15))
+
+    incident.run(f"revoke {JOB} --kind lock {'--max-hold 1s' if has_limit else ''}", f"{JOB}\n")
+
+    assert (JOB in keys_of(incident)) is has_limit
