@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.commands.incident import keys_of
+from tests.support.commands.incident import keys_of, unwrapped
+from tests.support.commands.races import while_answering
 from tests.support.fakes.key_writer import FakeKeyWriter
 
 JOB, MAIL = "/l/job", "/m/mail"
@@ -72,3 +73,28 @@ def test_hidden_waiter_still_counts_after_the_search_has_followed_another(incide
     incident.run("revoke -p /l/ --max-hold 1s --how release --yes")
 
     assert (f"{JOB}/{holder:x}" in keys_of(incident)) is is_hidden
+
+
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_search_follows_a_ring_through_two_unscanned_locks(incident, is_closed):
+    holder, second, third = (incident.lock(name) for name in (JOB, MAIL, "/m/stock"))
+    incident.lock(JOB, second), incident.lock(MAIL, third)
+    incident.job("/m/stock" if is_closed else "/m/free", holder)
+
+    incident.run(f"revoke {JOB} --max-hold 1s --yes")
+
+    assert (f"{JOB}/{holder:x}" in keys_of(incident)) is is_closed
+
+
+def test_revoke_of_two_holds_is_refused_once_the_cycle_of_either_has_ended(incident):
+    session = incident.lock(JOB)
+    incident.lock("/l/report", session)
+    for name, other_name in ((JOB, MAIL), ("/l/report", "/m/stock")):
+        other = incident.lock(name, incident.lock(other_name))
+        incident.job(other_name, session)
+
+    with while_answering(lambda: incident.cluster.revoke(other)):
+        screen = incident.run(f"revoke {JOB} /l/report --max-hold 1s --how revoke", f"{JOB}\n")
+
+    assert session in incident.cluster.lease_ids
+    assert "The hold on /m/stock has ended" in unwrapped(screen)

@@ -1,5 +1,6 @@
 """The facts that decide what a write may delete, each beside its nearest case."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -30,13 +31,13 @@ def test_hold_that_the_scan_could_not_classify_keeps_its_session_from_being_offe
     assert (f"{A}/{session:x}" in keys_of(incident)) is has_job
 
 
-def test_every_answer_counts_when_a_leak_stands_beside_two_deadlocks(incident):
+def test_every_answer_counts_when_leaks_stand_beside_two_deadlocks(incident):
     form_deadlock(incident), form_deadlock(incident, ("/shop/c", "/shop/d"))
-    leak = incident.lock(JOB)
+    leaks = {incident.lock(JOB), incident.lock("/shop/leader")}  # asked first, and last
 
-    incident.run("revoke -p /shop/ --max-hold 1s", f"{JOB}\ndeadlock\ndeadlock\n")
+    incident.run("revoke -p /shop/ --max-hold 1s", f"{JOB}\ndeadlock\ndeadlock\n/shop/leader\n")
 
-    assert (len(incident.cluster.lease_ids), leak in incident.cluster.lease_ids) == (2, False)
+    assert (len(incident.cluster.lease_ids), leaks & incident.cluster.lease_ids) == (2, set())
 
 
 def test_session_that_needs_a_question_for_each_lock_keeps_no_later_leak_from_the_plan(incident):
@@ -116,3 +117,38 @@ def test_overwritten_key_is_refused_only_if_its_age_is_the_evidence(incident, ha
     incident.run(f"revoke {JOB} --kind lock {'--max-hold 1s' if has_limit else ''}", f"{JOB}\n")
 
     assert (JOB in keys_of(incident)) is has_limit
+
+
+def test_session_with_a_job_that_the_scan_found_healthy_is_offered(incident):
+    cluster, session = incident.cluster, form_deadlock(incident)
+
+    def run_next_job():
+        if session in cluster.lease_ids:
+            incident.unlock(JOB, session), incident.lock(JOB, session)
+            cluster.at(cluster.now + 2.3, run_next_job)
+
+    run_next_job()
+    screen = incident.run(f"revoke {A} -p /shop/ --window 20s", "deadlock\n\n")
+
+    assert f"{JOB}/{session:x} (holds its lock)" in screen
+    assert session not in cluster.lease_ids
+
+
+@pytest.mark.parametrize("has_short_holds", [True, False])
+def test_single_key_counts_as_a_job_if_the_scan_saw_short_holds_of_similar_keys(
+    incident, has_short_holds
+):
+    cluster, session = incident.cluster, form_deadlock(incident)
+    cluster.put(b"/shop/task/carol", b"worker", session)
+
+    def run_short_job(key):
+        cluster.put(key, b"worker", cluster.grant(15))
+        cluster.at(cluster.now + 0.3, lambda: cluster.delete(key))
+
+    keys = [b"/shop/task/alice", b"/shop/task/bob"] * 4 if has_short_holds else []
+    for after_s, key in enumerate(keys, start=2):
+        cluster.at(cluster.now + after_s, partial(run_short_job, key))
+
+    incident.run(f"revoke {A} -p /shop/ --window 20s", "deadlock\n\n")
+
+    assert (session in cluster.lease_ids) is has_short_holds

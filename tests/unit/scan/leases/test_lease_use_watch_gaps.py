@@ -3,10 +3,11 @@
 import pytest
 
 from lockdoctor.core.evidence.coverage import CoverageGapReason
+from lockdoctor.errors import ClusterError
 from lockdoctor.scan.leases import lease_use_watch
 from lockdoctor.scan.leases.lease_use_watch import EVENT_OVERHEAD_BYTES, LeaseUseWatch
 from tests.support.eventually import run
-from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.fakes.cluster import POLL_S, FakeClock, FakeCluster
 
 KEY = b"/billing/job"
 
@@ -14,7 +15,7 @@ KEY = b"/billing/job"
 async def watch_two_jobs(cluster):
     """Run a job on each of two sessions just before the watch must catch up."""
     watch = LeaseUseWatch(cluster, cluster.clock, cluster.revision)
-    await cluster.clock.sleep(1.0)
+    await cluster.clock.sleep(POLL_S / 2)  # the fake's watch has just found nothing
     for lease in (cluster.session(15), cluster.session(15)):
         cluster.put(KEY, b"", lease), cluster.delete(KEY)
     await watch.catch_up()
@@ -41,3 +42,14 @@ def test_names_and_deletes_count_toward_the_limit(monkeypatch, spare_bytes, sess
     result = run(watch_two_jobs(FakeCluster(FakeClock())))
 
     assert result == (sessions, CoverageGapReason.TOO_MANY_WRITES)
+
+
+def test_watch_that_fails_leaves_a_gap(monkeypatch):
+    cluster = FakeCluster(FakeClock())
+
+    def fail(*_):
+        raise ClusterError("the watch was closed")
+
+    monkeypatch.setattr(cluster, "watch", fail)
+
+    assert run(watch_two_jobs(cluster)) == (0, "the watch was closed")
