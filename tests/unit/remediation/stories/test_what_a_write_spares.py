@@ -152,3 +152,17 @@ def test_single_key_counts_as_a_job_if_the_scan_saw_short_holds_of_similar_keys(
     incident.run(f"revoke {A} -p /shop/ --window 20s", "deadlock\n\n")
 
     assert (session in cluster.lease_ids) is has_short_holds
+
+
+@pytest.mark.parametrize(("max_hold", "is_offered"), [("1h", True), ("1s", False)])
+def test_older_job_keeps_its_session_from_being_offered_only_over_its_limit(
+    incident, max_hold, is_offered
+):
+    Path("lockdoctor.toml").write_text(f'[[prefix]]\nprefix = "/jobs/"\nmax_hold = "{max_hold}"\n')
+    session = form_deadlock(incident)
+    incident.run("scan /jobs/")  # so that the history shows when the job began
+    incident.lock("/jobs/export", session)
+
+    incident.run(f"revoke {A} -p /shop/ -p /jobs/ --window 20s", "deadlock\n\n")
+
+    assert (session not in incident.cluster.lease_ids) is is_offered
