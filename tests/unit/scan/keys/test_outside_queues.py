@@ -452,13 +452,21 @@ def test_named_writer_of_an_rwmutex_is_spared_while_it_waits(incident, is_waitin
 def test_mail_about_a_treated_lock_says_that_its_wait_could_not_be_read(
     incident, blocked, was_mailed
 ):
-    incident.cluster.attached_keys_denied = True
+    incident.cluster.unlisted_leases.add(blocked)
     run_checks(incident)  # until the grace period is over
     if was_mailed:
         incident.run("check --config treat.toml --changes")
 
     assert "may have been waiting" in unwrapped(incident.run(f"{TREAT} --changes"))
     assert b"/pay/orders/%x" % blocked not in incident.cluster.key_names
+
+
+def test_treat_skips_a_lock_if_the_keys_of_holder_and_waiter_are_both_hidden(incident, blocked):
+    incident.cluster.attached_keys_denied = True
+    run_checks(incident)  # until the grace period is over
+
+    assert "Could not check for a cycle" in unwrapped(incident.run(f"{TREAT} --changes"))
+    assert b"/pay/orders/%x" % blocked in incident.cluster.key_names
 
 
 def test_keys_of_every_lease_are_listed_again(incident):
