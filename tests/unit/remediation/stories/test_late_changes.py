@@ -12,7 +12,7 @@ from tests.support.commands.races import after_first_write, while_answering
 LEAK, OTHER = "/shop/leak", "/shop/other"
 REGISTRATION = b"/shop/web-1"
 END_SESSION = f"revoke {LEAK} --max-hold 1s --how revoke"
-SAVE_PLAN = f"{END_SESSION} --include-outside-keys --max-keys 50 --force --plan plan.json"
+SAVE_PLAN = f"{END_SESSION} --include-outside-keys --max-keys 80 --force --plan plan.json"
 EXECUTE_PLAN = "revoke --from-plan plan.json --yes"
 
 
@@ -97,7 +97,7 @@ def test_script_is_refused_if_the_session_has_a_new_wait(incident, has_waited_be
 
 def test_lease_with_more_keys_than_one_batch_of_reads_is_journaled_whole(incident):
     session = incident.lock(LEAK)
-    for number in range(40):
+    for number in range(70):
         incident.cluster.put(b"/cache/%02d" % number, b"x", session)
     keys = keys_of(incident)
 
@@ -122,3 +122,14 @@ def test_end_of_the_cycles_other_hold_refuses_only_the_revoke(incident, answer, 
 
     is_spared = has_ended and answer == "deadlock"
     assert (f"{LEAK}/{session:x}" in keys_of(incident)) is is_spared
+
+
+@pytest.mark.parametrize("is_granted", [True, False])
+def test_planned_wait_saves_the_session_once_it_is_granted(incident, is_granted):
+    session, holder = incident.lock(LEAK), incident.lock(OTHER)
+    incident.lock(OTHER, session)
+
+    with while_answering(lambda: is_granted and incident.unlock(OTHER, holder)):
+        incident.run(END_SESSION, f"{LEAK}\n")
+
+    assert (session in incident.cluster.lease_ids) is is_granted

@@ -166,3 +166,16 @@ def test_older_job_keeps_its_session_from_being_offered_only_over_its_limit(
     incident.run(f"revoke {A} -p /shop/ -p /jobs/ --window 20s", "deadlock\n\n")
 
     assert (session not in incident.cluster.lease_ids) is is_offered
+
+
+@pytest.mark.parametrize("is_denied", [True, False])
+def test_key_in_a_queue_that_may_not_be_read_counts_as_a_job(incident, is_denied):
+    session = form_deadlock(incident)
+    incident.lock("/other/job"), incident.lock("/other/job", session)
+    if is_denied:
+        incident.cluster.denied_prefixes.add(b"/other/job/")
+
+    screen = incident.run(f"revoke {A} --max-hold 1s", "deadlock\n\n")
+
+    assert (session in incident.cluster.lease_ids) is is_denied
+    assert ("leak or deadlock" in screen) is not is_denied
