@@ -175,7 +175,7 @@ def test_key_in_a_queue_that_may_not_be_read_counts_as_a_job(incident, is_denied
     if is_denied:
         incident.cluster.denied_prefixes.add(b"/other/job/")
 
-    screen = incident.run(f"revoke {A} --max-hold 1s", "deadlock\n\n")
+    screen = incident.run("revoke -p /shop/ --max-hold 1s", "\n\n")
 
-    assert (session in incident.cluster.lease_ids) is is_denied
-    assert ("leak or deadlock" in screen) is not is_denied
+    assert screen.count("type leak to delete only its key") == is_denied
+    assert screen.count("leak or deadlock") == 2 - is_denied
