@@ -8,7 +8,7 @@ from lockdoctor.core.analysis.unmatched_tables import is_misspelling
 MAX_DIRECTORIES = 100
 """How many directories are compared with a segment. Each takes one query."""
 
-FindKey = Callable[[bytes], bytes | None]
+type FindKey = Callable[[bytes], bytes | None]
 """Returns the first stored key that sorts at or after its argument."""
 
 

@@ -27,10 +27,10 @@ from lockdoctor.remediation.plan.refusals import (
 READ_BACK_INTERVAL_S = 0.5
 
 
-Write = Callable[[Sequence[LockKey]], Awaitable[WriteResult]]
+type Write = Callable[[Sequence[LockKey]], Awaitable[WriteResult]]
 """Sends one guarded transaction for a batch of keys."""
 
-IsApplied = Callable[[LockKey, LockKey | None], "bool | None"]
+type IsApplied = Callable[[LockKey, LockKey | None], bool | None]
 """
 Tells whether a write was applied, given a key as planned and as it is now (None if deleted).
 

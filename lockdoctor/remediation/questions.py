@@ -49,7 +49,7 @@ _MARKS = {
     Role.LEADER: " (leads)",
 }
 
-EndSession = Callable[[bytes], str | None]
+type EndSession = Callable[[bytes], str | None]
 """Returns the command that ends the session of a named lock, if there is one."""
 
 

@@ -23,7 +23,7 @@ lazy from lockdoctor.options.run import SetupFlags
 lazy from lockdoctor.scan.prepare import Run
 
 
-def repeat_last_scan[F: "SetupFlags"](run: Run[F]) -> Run[F] | None:
+def repeat_last_scan[F: SetupFlags](run: Run[F]) -> Run[F] | None:
     """
     Give the run the prefixes and limit flags of this cluster's last scan, and tell the user.
 

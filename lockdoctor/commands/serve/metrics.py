@@ -77,7 +77,7 @@ def _prefix_label(event: LockEvent, prefixes: tuple[bytes, ...]) -> str:
 
 NO_LIMITS = MetricLimits(warning={}, critical={})
 
-Labels = tuple[str, str, str, str]
+type Labels = tuple[str, str, str, str]
 """The cluster, the prefix, the lock and the verdict of a finding."""
 
 

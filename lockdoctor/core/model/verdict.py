@@ -197,7 +197,7 @@ class WatchLonger(NamedTuple):
     """A window that would be long enough."""
 
 
-Remedy = Advice | WatchLonger
+type Remedy = Advice | WatchLonger
 
 
 class UndeterminedReason(enum.Enum):

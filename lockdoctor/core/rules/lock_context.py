@@ -465,4 +465,4 @@ def _find_mismatched_lease(lock: Lock) -> str | None:
     return None if suffix.lstrip(b"0") == b"%x" % key.lease_id else suffix.decode()
 
 
-StateRule = Callable[[LockContext], "Verdict | None"]
+type StateRule = Callable[[LockContext], Verdict | None]

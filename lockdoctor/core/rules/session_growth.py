@@ -1,7 +1,6 @@
 """Measure the growth in keyless sessions: during a run, since a recent run, or over many runs."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import chain
 
 from msgspec.structs import replace
 
@@ -30,8 +29,7 @@ def count_unproven(
     growth: Growth, contexts: Iterable[SessionContext], prior_runs: PriorRuns
 ) -> int:
     """Count the live sessions that appeared during the growth, but have no proven keepalive yet."""
-    later = (listing.new for listing in prior_runs.listings if listing.at > growth.since_at)
-    new = set(chain.from_iterable(later))
+    new = {*listing.new for listing in prior_runs.listings if listing.at > growth.since_at}
     return sum(
         context.trace.lease_id in new and context.is_alive and not context.is_idle
         for context in contexts
@@ -46,8 +44,7 @@ def is_rise_without_grants(
 
     That is no growth. For example, `revoke --how release` leaves a keyless lease for each lock.
     """
-    later = (listing.new for listing in prior_runs.listings if listing.at > before.at)
-    new = set(chain.from_iterable(later))
+    new = {*listing.new for listing in prior_runs.listings if listing.at > before.at}
     live = [context for context in contexts if not context.trace.is_gone]
     added = len(live) - before.leases
     new_keyless = sum(context.is_new or context.trace.lease_id in new for context in live)
@@ -68,7 +65,7 @@ def _measure_growth_over_runs(
     new_in_run = frozenset(context.trace.lease_id for context in contexts if context.is_new)
     ended = current.ended + count_closed(contexts)
     listings = (*earlier, replace(current, new=current.new | new_in_run, ended=ended))
-    new = set(chain.from_iterable(listing.new for listing in listings))
+    new = {*listing.new for listing in listings}
     candidates = [
         context for context in contexts if context.trace.lease_id in new and context.is_unused
     ]

@@ -84,7 +84,7 @@ MAX_SEARCH_STARTS = 16
 FIFO_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.VITESS})
 """The recipes in which each waiter waits for every key ahead of it."""
 
-HasLasted = Callable[[Lock, LockKey], bool]
+type HasLasted = Callable[[Lock, LockKey], bool]
 """A function that returns whether a key has held a lock, or waited for it, for long enough."""
 
 

@@ -114,7 +114,7 @@ def is_selected(facts: Facts, request: Request) -> bool:
     return facts.verdict in request.verdicts
 
 
-Risk = RefusalReason | None
+type Risk = RefusalReason | None
 
 
 # What the key is

@@ -32,7 +32,7 @@ _SIDE_EFFECT = (
 )
 """Code that makes an `if` worth tracking: a jump, an assignment, or a close or release."""
 
-Facts = frozenset[tuple[str, bool]]
+type Facts = frozenset[tuple[str, bool]]
 """The conditions known on a path, such as ("err == nil", True)."""
 
 

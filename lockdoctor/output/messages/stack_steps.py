@@ -10,7 +10,6 @@ from itertools import islice, takewhile
 
 from lockdoctor.core.evidence.process_data import LocalProcess
 from lockdoctor.core.formatting import count
-from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.leases_in_question import list_holders_in_question, list_traced_leases
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.candidates import list_candidates
@@ -68,7 +67,7 @@ def _list_holders(report: Report) -> Iterable[LocalProcess]:
 
 def _list_sole_candidates(report: Report) -> list[LocalProcess]:
     """Return each process that is the only candidate for a lock whose holder was not found."""
-    found = set[LeaseId]().union(*(client.leases for client in merge_clients(report)))
+    found = {*client.leases for client in merge_clients(report)}
     sole: dict[int, LocalProcess] = {}
     for lease_id in list_holders_in_question(report, with_undetermined=True):
         candidates = [] if lease_id in found else list_candidates(report, [lease_id])

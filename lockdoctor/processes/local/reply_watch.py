@@ -118,7 +118,7 @@ class ReplyWatch:
             is_last = left_s <= pause_s + round_s
             time.sleep(left_s if is_last else pause_s)
             round_s = self._look_at_all(until, is_last=is_last)
-            found = set[LeaseId]().union(*(self._summarize(pid).new for pid in self._watched))
+            found = {*self._summarize(pid).new for pid in self._watched}
             is_last = is_last or found >= self._awaited.ttls.keys()
         if any(process.new and self._clients.get(pid) for pid, process in self._watched.items()):
             time.sleep(RELAY_DELAY_S)

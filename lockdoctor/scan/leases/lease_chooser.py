@@ -2,7 +2,7 @@
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, filterfalse, islice
+from itertools import filterfalse, islice
 
 from msgspec.structs import replace
 
@@ -250,5 +250,5 @@ class LeaseChooser:
 
     def scanned_locks(self) -> Iterator[Lock]:
         """Return the locks from the first read, except those configured as ignored."""
-        locks = chain.from_iterable(reader.locks for reader in self._readers)
+        locks = (*reader.locks for reader in self._readers)
         return (lock for lock in locks if lock.kind is not Kind.IGNORE)

@@ -39,7 +39,7 @@ class Step(NamedTuple):
     """None if only the function's name says what it does."""
 
 
-Chain = tuple[Step, ...]
+type Chain = tuple[Step, ...]
 """The project's functions between a call and the client library, outermost first."""
 
 
