@@ -115,10 +115,9 @@ def test_printed_steps_end_retries_and_leaked_sessions_but_no_healthy_session(se
     assert story.shift.exercised["leaked sessions ended"] > 20
 
 
-def test_user_who_takes_a_pool_for_a_leak_ends_healthy_sessions() -> None:
+def test_user_who_confirms_a_pool_of_dropped_sessions_ends_healthy_ones() -> None:
     """Otherwise the story would pass whichever sessions a step ends."""
-    story = host_story.HostStory(1)
-    story.shift.sites[0].cluster.pools.clear()
+    story = host_story.HostStory(1, drops_pool=True)
 
     story.play()
 

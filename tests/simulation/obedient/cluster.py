@@ -50,8 +50,6 @@ class LiveCluster(PlayedCluster):
         self.read_prefixes: set[str] = set()
         self.ended: list[tuple[KeyLife, bool]] = []
         """Each key that lockdoctor has deleted, and whether it was healthy."""
-        self.pools: set[int] = set()
-        """The PIDs of the processes that keep idle sessions on purpose."""
         self._replayed = 0
 
     async def status(self) -> MemberStatus:

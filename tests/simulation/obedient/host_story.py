@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.process_data import LocalProcess, SessionState
 from lockdoctor.processes.local.local_source import LocalProcesses
 from lockdoctor.processes.source_types import ProcessData
 from tests.simulation.obedient.cluster import LiveCluster
@@ -26,7 +26,7 @@ PATIENCE_S = 5.0
 REQUEST_EVERY_S = {409: 53.0, 410: 131.0}
 """How often each leaking replica gets a request, by PID."""
 POOL_SIZE = 4
-"""Enough to get a step, which the user must be able to tell from the others."""
+"""Enough to get a step, if their number were taken for a leak."""
 
 
 class Variant(NamedTuple):
@@ -68,7 +68,8 @@ class Handler(Service):
 class HostStory:
     """The user pastes every `revoke` and every search for processes, and then scans again."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, drops_pool: bool = False) -> None:
+        """With `drops_pool`, the healthy pool keeps only the IDs of its sessions' leases."""
         self.shift = Shift()
         self._variant = variant = VARIANTS[seed % len(VARIANTS)]
         self._truth = truth = Truth(START)
@@ -89,6 +90,7 @@ class HostStory:
             truth, f"{PREFIX}locks/wallet", 0.5, 7.0, replicas=1, session=open_session(truth)
         )
         pool, idle = [open_session(truth) for _ in range(POOL_SIZE)], open_session(truth)
+        self._kept_by_id = {session.id for session in pool if drops_pool}
         self._processes = {
             **{pid: ("accounts", handler.sessions) for pid, handler in self._handlers.items()},
             **{pid: ("roster", [job.session]) for pid, job in enumerate(self._jobs, 411)},
@@ -99,7 +101,6 @@ class HostStory:
         self._healthy = [leader, self._worker.session, *pool, idle]
         services = [*self._jobs, self._long_job, self._handlers[409], self._worker]
         cluster = LiveCluster(self.shift.clock, truth, services)
-        cluster.pools = {420}
         self._site = Site(cluster, (ADDRESS,), Referee(cluster, self.shift.exercised))
         self._site.crontab.append(CronLine(["check", PREFIX, "--changes"]))
         self.shift.sites.append(self._site)
@@ -120,17 +121,25 @@ class HostStory:
             self._judge_outcome()
 
     async def _search_memory(self, leases: Collection[int], _urls: object) -> ProcessData:
-        found = (
-            LocalProcess(
+        found = []
+        for pid, (program, sessions) in self._processes.items():
+            live = (session for session in sessions if session.id in leases and not session.end)
+            states = frozendict({session.id: self._collect(session) for session in live})
+            process = LocalProcess(
                 pid=pid,
                 program=program,
                 user="app",
                 is_go=True,
-                leases=frozenset(it.id for it in sessions if it.id in leases and not it.end),
+                leases=frozenset(states),
+                sessions=states,
             )
-            for pid, (program, sessions) in self._processes.items()
-        )
+            found.append(process)
         return ProcessData(local=tuple(found))
+
+    def _collect(self, session: LeaseLife) -> SessionState:
+        """Return what Go's collector finds, in a busy service where it has just run."""
+        is_dropped = session.forgotten_at < math.inf or session.id in self._kept_by_id
+        return SessionState.DROPPED if is_dropped else SessionState.KEPT
 
     def _start_services(self) -> None:
         truth = self._truth

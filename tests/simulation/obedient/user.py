@@ -43,11 +43,8 @@ class RevokeAnswers:
         assert expected, f"The prompt does not say what to type:\n{question}{screen}"
         if expected[0] == UNRECOGNIZED:
             return UNRECOGNIZED
-        if "keyless lease" in (asked := question.rpartition("\n\n")[2]):
-            # A lease's ID means nothing to the user, who declines only for a pool's process.
-            return (
-                "" if any(f"(pid {pid})" in asked for pid in self._cluster.pools) else expected[0]
-            )
+        if re.search(r"keyless lease|Revoke the \S+ sessions", question.rpartition("\n\n")[2]):
+            return expected[0]  # a lease's ID means nothing to the user
         if "/" in expected[0]:
             locks = find_named(expected[0], self._cluster.services)
         else:  # the number of targets, which a plan lists first, or the lease ID of one
