@@ -63,6 +63,7 @@ class InitAnswers:
         self.limits: dict[str, int] = {}
         """The limit or the warning time that each lock was given, in seconds."""
         self._is_warning = False
+        self._names_unrecognized = UNRECOGNIZED in words
         if "--write" in words and "--max-hold" in words:
             limit = words[words.index("--max-hold") + 1]
             self.limits[words[1].rstrip("/")] = int(parse_duration(limit))
@@ -106,7 +107,8 @@ class InitAnswers:
     @property
     def _kind(self) -> str:
         if self._subject is None:
-            return "n"  # not a lock
+            # That key is a lock, but of no service that the user knows.
+            return "s" if self._names_unrecognized else "n"
         if self._subject.is_leader:
             return "l"
         return "k" if self._subject.is_stuck else "j"
