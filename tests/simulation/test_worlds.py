@@ -34,6 +34,7 @@ RARE_WORLDS = {
     30003300: "watch stops just after a compaction",
     30004470: "unlock near the deadline during a continuous scan",
     270030050: "crash loop whose dead leases were each renewed once",
+    270080156: "keepalive just after an election, hidden by rounding",
     915151430: "election during a hold, and a later hold that expires",
 }
 

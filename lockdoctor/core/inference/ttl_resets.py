@@ -413,7 +413,11 @@ class TraceBuilder:
             self._deadline = overlap
         # An increase counts as a renewal only if the etcd leader provably stayed the same.
         if renewal_count and self.leadership.is_steady(before, sample):
-            left_s = current.latest - before.asked_at
+            # `current` assumes that the samples share one deadline. But a keepalive that moves it
+            # by about a second, as just after an election, hides in the rounding. `_refreshed_by`
+            # allows for that.
+            deadline = self._refreshed_by + granted_s if before is previous else current.latest
+            left_s = deadline - before.asked_at
             self.increases.append(
                 TtlIncrease(before.asked_at, sampled.shifted_back(granted_s), renewal_count, left_s)
             )

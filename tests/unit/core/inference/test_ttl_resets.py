@@ -310,6 +310,27 @@ def test_unrenewed_time_is_never_overstated_nor_time_left_understated(
         assert lease_trace.remaining_s >= ends_at - moments[-1] - 0.01
 
 
+def test_keepalive_hidden_by_rounding_does_not_make_the_next_look_late() -> None:
+    """The first keepalive moves the deadline from 15.1s to 16.3s, and the next has 2.25s left."""
+    life = SimulatedLease(15, 0.1, renewals=[1.3, 14.05])
+    samples = (life.read(at, asked_s=0.0, answered_s=0.001) for at in (1.0, 2.0, 14.0, 14.5))
+
+    assert traced(*samples).lowest_ttl_before_renewal_s() == pytest.approx(3.0, abs=0.01)
+
+
+@examples(300)
+@given(life=lives(), moments=st.lists(times(0.0, 400.0), min_size=2, max_size=12))
+def test_ttl_left_before_a_renewal_is_never_understated(
+    life: SimulatedLease, moments: list[float]
+) -> None:
+    steady = SimulatedLease(life.granted_ttl_s, life.granted_at, life.renewals)
+    lease_trace = traced(*(steady.read(m, asked_s=0.0, answered_s=0.0) for m in sorted(moments)))
+    for increase in lease_trace.increases:
+        ends_at = steady.deadline_at(increase.asked_at)
+        assert ends_at is not None
+        assert increase.remaining_s >= ends_at - increase.asked_at - 0.01
+
+
 def test_imprecise_sample_does_not_move_a_renewal_later() -> None:
     """A sample from a previous boot is uncertain by seconds, and fits both deadlines."""
     first = sample(0.0, 9, granted=10)
