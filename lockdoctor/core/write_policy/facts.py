@@ -177,6 +177,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     """
     status: str | None = None
     """The word in the STATUS column."""
+    is_flagged: bool = False
+    """`scan` warns about this hold, and takes it for a lock's: not a leader's or a registration."""
     is_proven: bool = False
     """The verdict is proven, and not only likely or possible."""
     has_few_keepalives: bool = False
@@ -234,6 +236,12 @@ class Facts(Struct, frozen=True, kw_only=True):
 
     lease: LeaseFacts = LeaseFacts()
     treat: TreatFacts | None = None
+
+    @property
+    def is_flagged_lock(self) -> bool:
+        """Return whether the hold is flagged, and nothing suggests that it is not a lock's."""
+        is_other = self.resembles_other_kind or self.may_be_waiter or self.is_product_key
+        return self.is_flagged and not is_other
 
     @property
     def is_confirmed_leak(self) -> bool:

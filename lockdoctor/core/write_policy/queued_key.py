@@ -90,6 +90,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             held_s=report.observed_held_s if is_first_holder else 0.0,
             verdict=verdict.kind if verdict else None,
             status=status,
+            is_flagged=self.is_holder and known.kind is Kind.LOCK and self.has_warning,
             is_proven=verdict is not None and self._is_proven(verdict),
             has_few_keepalives=verdict is not None and verdict.has_few_keepalives,
             is_strong_suspect=is_suspect and self._is_strong_suspect(verdict),
@@ -145,6 +146,19 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
                 and (cycle or self.key.lease_id in verdict.leases)
             )
         ]
+
+    @property
+    def has_warning(self) -> bool:
+        """Return whether the scan warns about this key, even if that finding is accepted."""
+        # The blocked-queue verdict is attached to the first waiter, but it is the holder that the
+        # user would free.
+        return any(
+            self.is_holder
+            if verdict.kind is VerdictKind.BLOCKED_QUEUE
+            else verdict in self.verdicts
+            for verdict in self.report.verdicts
+            if verdict.severity
+        )
 
     @property
     def verdict(self) -> Verdict | None:
@@ -211,17 +225,26 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         )
 
 
+def is_asked_by_prefix(report: LockReport, notes: Collection[Note]) -> bool:
+    """Return whether `revoke -p PREFIX` on a terminal would ask about a lock's holder."""
+    request = Request(caller=Caller.PROMPT)
+    holders = (_gather_facts(report, key, notes) for key in report.lock.owners)
+    return any(decide(facts, request).outcome <= Outcome.ASK for facts in holders)
+
+
 def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]) -> bool:
     """Return whether `revoke` would refuse this key by name, so that no report suggests that."""
-    name = report.lock.name
-    queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
-    facts = replace(
-        queued.gather_facts(queued.verdict),
-        has_lock_under_name=queued.may_be_guarded_data and SharedName(name) in notes,
-        may_be_over_limit=False,  # a prompt would ask, but no report suggests freeing such a hold
-    )
+    # A prompt would ask about a hold of unknown age, but no report suggests freeing it by name.
+    facts = replace(_gather_facts(report, key, notes), may_be_over_limit=False)
     request = Request(caller=Caller.PROMPT, keys=(key.key,))
     return decide(facts, request).outcome is Outcome.REFUSE
+
+
+def _gather_facts(report: LockReport, key: LockKey, notes: Collection[Note]) -> Facts:
+    name = report.lock.name
+    queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
+    is_guarded = queued.may_be_guarded_data and SharedName(name) in notes
+    return replace(queued.gather_facts(queued.verdict), has_lock_under_name=is_guarded)
 
 
 def _resembles_other_kind(key: LockKey) -> bool:

@@ -15,6 +15,9 @@ If any rule skips a target, it is left alone, which is not an error. Otherwise, 
 it, the command reports that and exits with 1. Otherwise, if any rule asks, a person must confirm
 this target by itself. Otherwise, it is allowed.
 
+At a prompt, a prefix does not skip a lock that `scan` warns about, unless its name would be
+refused. It asks instead, so that one command covers a whole report.
+
 --force turns off the rules that are marked FORCEABLE. Under a prefix, it only lifts their refusals,
 so it never selects another lock, and it does not lift those marked FORCEABLE_UNLESS_BY_PREFIX.
 
@@ -26,6 +29,8 @@ docs/reference/revoke.md is generated from the tables, and from the first paragr
 import enum
 from collections.abc import Callable
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.actions import Action
@@ -79,6 +84,11 @@ def decide(facts: Facts, request: Request) -> Decision:
             objections.append((outcome, reason))
     strictest = max((outcome for outcome, _ in objections), default=Outcome.ALLOW)
     found = [reason for outcome, reason in objections if outcome is strictest]
+    if strictest is Outcome.SKIP and request.may_ask and facts.is_flagged_lock:
+        # No rule skips a name. --force is left out, because under a prefix it selects no lock.
+        by_name = decide(facts, replace(request, names=(facts.lock,), force=False))
+        if by_name.outcome <= Outcome.ASK:
+            return Decision(Outcome.ASK, tuple(found), needs_answer=True)
     if strictest > Outcome.ASK and (first := objections[0][1]).hides_other_reasons:
         found = [first] if strictest is Outcome.REFUSE else [first, *found]
     needs_answer = any(outcome is Outcome.ASK for outcome, _ in objections)
@@ -276,7 +286,7 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
     """
     The lock is self-deadlocked or `stalled`, or is `no-lease` and `--verdict` does not select that.
 
-    Naming a lock selects it if its self-deadlock or stall is proven. A prefix never does. A cycle
+    Naming a lock selects it if its self-deadlock or stall is proven. A prefix only asks. A cycle
     of several sessions is left to `in_cycle`.
     """
     if not has_finding(facts) or facts.verdict in LOCK_LEAKS or is_selected(facts, request):

@@ -13,7 +13,7 @@ from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.locks import Basis, Kind, Seniority
 from lockdoctor.core.locks.policy import Scope
-from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
+from lockdoctor.core.model.verdict import Accepted, Confidence, Severity, VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.write_policy import reasons
 from lockdoctor.core.write_policy.queued_key import QueuedKey, is_refused_by_name
@@ -81,8 +81,9 @@ def test_each_risk_in_a_report_protects_a_leaked_holder():
         "grace period": (queued(is_in_grace_period=True), "allow allow ask skip"),
         "few keepalives": (queued(replace(LEAKED, has_few_keepalives=True)), OFFERED),
         "no limit": (queued(SUSPECT), OFFERED),
-        "not known to be over its limit": (
-            queued(SUSPECT, max_hold_s=3600.0),
+        "not known to be over its limit": (queued(SUSPECT, max_hold_s=3600.0), OFFERED),
+        "the same, with only a note": (
+            queued(replace(SUSPECT, severity=Severity.OK), max_hold_s=3600.0),
             "ask refuse skip skip",
         ),
         "accepted": (queued(replace(LEAKED, accepted=accepted)), ONLY_BY_FORCE),
@@ -147,7 +148,7 @@ def test_lock_without_a_keepalive_is_offered_only_if_it_expires_slowly_and_has_n
 def test_only_a_deadlock_extends_to_other_keys_and_only_to_the_holders_in_its_cycle():
     both = (HOLDER.lease_id, READER.lease_id)
 
-    assert outcomes(queued(replace(DEADLOCK, leases=both), key=READER)) == ONLY_BY_NAME
+    assert outcomes(queued(replace(DEADLOCK, leases=both), key=READER)) == "allow allow ask skip"
     assert outcomes(queued(DEADLOCK, key=READER)) == ONLY_BY_FORCE
     assert outcomes(queued(replace(LEAKED, leases=both), key=READER)) == ONLY_BY_FORCE
 

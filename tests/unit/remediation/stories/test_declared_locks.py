@@ -115,7 +115,7 @@ def test_plan_keeps_the_doubts_of_the_scan(words, doubts):
     assert [target.approved_holds[0].doubts for target in saved.targets] == [doubts, doubts]
 
 
-@pytest.mark.parametrize("words", [BY_PREFIX, BY_PREFIX[:2], (*BY_PREFIX, "--verdict", "blocking")])
+@pytest.mark.parametrize("words", [BY_PREFIX, (*BY_PREFIX, "--verdict", "blocking")])
 def test_blocking_hold_under_its_limit_is_listed_and_no_command_is_suggested(words):
     plan, commands = revoke(None, *words, "--max-hold", "1h", waiters=1)
 

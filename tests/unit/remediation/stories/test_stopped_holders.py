@@ -59,10 +59,11 @@ def test_nothing_is_revoked_without_a_question(incident, command):
     assert holder in incident.cluster.lease_ids
 
 
-def test_prefix_does_not_offer_it(incident):
+def test_prefix_offers_it_only_to_a_person(incident):
     stop_holder(incident)
 
-    assert "Nothing to revoke" in incident.run("revoke --prefix /shop/ --dry-run")
+    assert "Nothing to revoke" not in incident.run("revoke --prefix /shop/ --dry-run")
+    assert "Nothing to revoke" in incident.run("revoke --prefix /shop/ --yes")
 
 
 @pytest.mark.parametrize("resumes", [True, False])

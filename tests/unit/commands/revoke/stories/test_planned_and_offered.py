@@ -205,7 +205,8 @@ def test_named_stuck_holder_is_planned_if_proven_and_otherwise_offered(kind, con
     is_proven = confidence is Confidence.PROVEN
     assert candidate.needs_answer is (offers and not is_proven)
     assert isinstance(planned, Refusal) is not (is_proven or offers)
-    assert select_candidates(report, replace(selection, names=())).candidates == []
+    by_prefix = select_candidates(report, replace(selection, names=())).candidates
+    assert [candidate.needs_answer for candidate in by_prefix] == [True] * offers
 
 
 def terraform(fixture, *, value=b"x", is_leased=False):
