@@ -4,8 +4,11 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.lease_origin import group_by_origin
 from lockdoctor.core.inference.queue_activity import find_give_up_times
 from lockdoctor.core.inference.sample_schedule import needed_window_s
@@ -42,10 +45,29 @@ def analyze_keyless_leases(
         data.started_at, data.watched_s, data.sessions.first_count, data.sessions.last_listed_at
     )
     leaks = analyze_sessions(contexts, thresholds, window, data.prior_runs, data.creators)
-    verdicts = [_add_origin_evidence(verdict, data) for verdict in leaks]
+    verdicts = [_add_origin_evidence(_recall_source(verdict, data), data) for verdict in leaks]
     # `still_listed` reveals ghost leases: those that etcd lists although a sample found them gone.
     verdicts += analyze_expiry(data.traces, data.sessions.keyless, data.sessions.still_listed)
     return SessionAnalysis(contexts, verdicts, _collect_facts(contexts, window, data))
+
+
+def _recall_source(verdict: Verdict, data: ScanData) -> Verdict:
+    """
+    Name the lock that the previous check found behind a session leak, if this one found none.
+
+    A check finds the waiters that gave up in old revisions, which a compaction removes. The lock is
+    named only while every reported session is still there: after its service has restarted, the
+    remaining sessions may be another team's.
+    """
+    leak = verdict.reason
+    if not (data.policy.is_alerting and isinstance(leak, SessionLeak)) or leak.locks:
+        return verdict
+    for prior in data.prior_runs.findings:
+        if prior.source_lock and data.sessions.keyless.issuperset(prior.leases):
+            named = replace(leak, locks=(prior.source_lock,))
+            evidence = tuple(named if fact is leak else fact for fact in verdict.evidence)
+            return replace(verdict, reason=named, evidence=evidence)
+    return verdict
 
 
 def _add_origin_evidence(verdict: Verdict, data: ScanData) -> Verdict:

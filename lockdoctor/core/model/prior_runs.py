@@ -110,6 +110,8 @@ class PriorFinding(Struct, frozen=True, kw_only=True):
     """For a finding on a lock, the hold that it was about; None if that was not stored."""
     leases: tuple[LeaseId, ...] = ()
     """The leases of a finding that is not about one lock, or else its lock's `critical_for`."""
+    source_lock: bytes | None = None
+    """For a session leak, the lock whose waiters leaked the most sessions."""
     since_at: float
     runs: int
     """The number of consecutive runs that reported the finding, including the last run."""

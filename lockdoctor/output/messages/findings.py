@@ -337,7 +337,8 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
     if names := [brief_name(lock) for lock in leak.locks if lock in stuck]:
         return f"Waiters on {join_names(names)} give up without closing their sessions."
     if leak.locks:
-        return "Waiters that gave up left their sessions open."
+        names = list(map(brief_name, leak.locks))
+        return f"Waiters that gave up on {join_names(names)} left their sessions open."
     if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
