@@ -15,6 +15,7 @@ groups:
       # people in a chat, and a name appears in a command only if it is safe to paste.
       # The summary also looks up lockdoctor_lock_blocking with the alert's labels. That series is
       # missing if a lock's waiters cannot be seen, and the summary then says nothing about them.
+      # For a session leak, it looks up the count and the lock in lockdoctor_session_leak_leases.
       #
       # For example a leaked lock with waiters, a deadlock, or a large session leak.
       - alert: EtcdLockFindingCritical
@@ -26,11 +27,15 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}:{{ else }}{{ $value }} x{{ end }}
-            {{ $labels.verdict }} in etcd {{ $labels.cluster }}
-            {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
-            {{- if $labels.lock }}{{ $same := "" }}
+            {{ $same := "" }}
             {{- range $name, $text := $labels }}{{ if match "^\\w+$" $name }}{{ $same = printf "%s%s=%q," $same $name $text }}{{ end }}{{ end }}
+            {{- $leak := printf "topk(1, max_over_time(lockdoctor_session_leak_leases{%s}[3m]))" $same | query }}
+            {{- if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}: {{ else if not $leak }}{{ $value }} x {{ end }}
+            {{- $labels.verdict }} in etcd {{ $labels.cluster }}
+            {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
+            {{- range $leak }}: {{ value . | printf "%.0f" }} keyless leases
+            {{- with label "lock" . }}, some left by waiters on {{ reReplaceAll "[@<]" "?" . }}{{ end }}{{ end }}
+            {{- if $labels.lock }}
             {{- with printf "max_over_time(lockdoctor_lock_blocking{%s}[3m])" $same | query }}
             {{- if . | first | value }}, blocking other clients{{ else }}, no waiters seen{{ end }}{{ end }}{{ end }}
           description: >-
@@ -50,11 +55,15 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}:{{ else }}{{ $value }} x{{ end }}
-            {{ $labels.verdict }} in etcd {{ $labels.cluster }}
-            {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
-            {{- if $labels.lock }}{{ $same := "" }}
+            {{ $same := "" }}
             {{- range $name, $text := $labels }}{{ if match "^\\w+$" $name }}{{ $same = printf "%s%s=%q," $same $name $text }}{{ end }}{{ end }}
+            {{- $leak := printf "topk(1, max_over_time(lockdoctor_session_leak_leases{%s}[3m]))" $same | query }}
+            {{- if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}: {{ else if not $leak }}{{ $value }} x {{ end }}
+            {{- $labels.verdict }} in etcd {{ $labels.cluster }}
+            {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
+            {{- range $leak }}: {{ value . | printf "%.0f" }} keyless leases
+            {{- with label "lock" . }}, some left by waiters on {{ reReplaceAll "[@<]" "?" . }}{{ end }}{{ end }}
+            {{- if $labels.lock }}
             {{- with printf "max_over_time(lockdoctor_lock_blocking{%s}[3m])" $same | query }}
             {{- if . | first | value }}, blocking other clients{{ else }}, no waiters seen{{ end }}{{ end }}{{ end }}
           description: >-

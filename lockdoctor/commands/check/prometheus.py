@@ -22,7 +22,8 @@ from lockdoctor.commands.check.health import (
     ClusterChecks,
     FailedCheck,
 )
-from lockdoctor.core.formatting import lock_title, printable
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.formatting import display_name, lock_title, printable
 from lockdoctor.core.locks.actions import Result
 from lockdoctor.core.locks.alarms import KNOWN_ALARMS
 from lockdoctor.core.model.verdict import (
@@ -163,6 +164,7 @@ class CheckGauges:
         for prefix in result.report.prefixes:
             self._add_prefix(prefix, result.report)
         self._add_findings(result.report)
+        self._add_session_leak(result.report)
         self._add_accepted(result.report)
 
     def _add_alarms(self, report: Report) -> None:
@@ -208,6 +210,22 @@ class CheckGauges:
             for severity in (Severity.WARNING, Severity.CRITICAL):
                 own = {"prefix": prefix, "verdict": kind.value, "severity": severity.name.lower()}
                 self.set("findings", help_text, counts[prefix, kind, severity], **own)
+
+    def _add_session_leak(self, report: Report) -> None:
+        """Add the size of a session leak, with the labels of its alert and the lock behind it."""
+        help_text = "Keyless leases during a session leak, and the lock whose waiters leak them."
+        for verdict in report.findings:
+            # The lock is not a label of `findings`: not every check can identify it, and each
+            # change would end one alert and start another.
+            if isinstance(leak := verdict.reason, SessionLeak):
+                self.set(
+                    "session_leak_leases",
+                    help_text,
+                    leak.count,
+                    lock=display_name(leak.locks[0]) if leak.locks else "",
+                    verdict=verdict.kind.value,
+                    severity=verdict.severity.name.lower(),
+                )
 
     def _add_accepted(self, report: Report) -> None:
         counts = Counter(

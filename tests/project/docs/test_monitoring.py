@@ -14,6 +14,7 @@ from lockdoctor.commands.check.health import AnyCheckResult
 from lockdoctor.commands.check.prometheus import write_prometheus
 from lockdoctor.commands.serve.metrics import Exporter, render_lag
 from lockdoctor.core.analysis.live_events import ScanHealth
+from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, Severity, VerdictKind
@@ -94,7 +95,8 @@ VALUES = {
 
 def test_every_metric_is_documented() -> None:
     treated = page(replace(a_check_result(), remediation=UnattendedResult()))
-    names = {sample.name for sample in (*EXPORTED, *treated)} - {"up"}
+    leaking = checked_report(a_session_leak(Severity.WARNING, 5))
+    names = {sample.name for sample in (*EXPORTED, *treated, *leaking)} - {"up"}
     metrics = {re.sub(r"_(bucket|count|sum)$", "", name) for name in names}
 
     text = Page(ROOT / "docs" / "reference" / "metrics.md").prose
@@ -269,6 +271,67 @@ def test_session_leak_alerts_beside_a_named_lock() -> None:
     assert_firing(metrics, (WARNING, "/my-lock/a"), (WARNING, ""))
 
 
+def a_session_leak(severity: Severity, count: int, *locks: bytes) -> Report:
+    leak = SessionLeak(count=count, before=0, over_s=60.0, rate_per_s=1.0, locks=locks)
+    verdict = a_verdict(VerdictKind.SESSION_PILE_UP, severity=severity)
+    return a_report(session_verdicts=(replace(verdict, lock=None, key=None, reason=leak),))
+
+
+def checked_report(report: Report) -> list[Sample]:
+    return page(replace(a_check_result(), report=replace(report, past_runs=1)))
+
+
+def served_report(report: Report) -> list[Sample]:
+    states = {"production": a_live_state(report)}
+    return samples(Exporter(10).render(states, last_reload_succeeded=True).decode())
+
+
+def assert_session_leak_alert(metrics: list[Sample], severity: Severity, remark: str) -> None:
+    """Assert how the alert's summary ends, and that its labels name no lock."""
+    labels = {"cluster": "production", "instance": "ops-1:9100", "verdict": "session-pile-up"}
+    expected = {
+        "exp_labels": {**labels, "severity": severity.name.lower()},
+        "exp_annotations": {
+            "summary": f"session-pile-up in etcd production: {remark}",
+            "description": "Run `lockdoctor scan` on ops-1:9100 to see the holder and its"
+            " waiters. Add the service's --config, and its --cluster if it has one.",
+            "runbook_url": "https://example.org/lockdoctor/docs/verdicts.md#session-pile-up",
+        },
+    }
+    alert = CRITICAL if severity is Severity.CRITICAL else WARNING
+    check = {"alertname": alert, "eval_time": "11m", "exp_alerts": [expected]}
+    run_promtool(metrics, {"alert_rule_test": [check]})
+
+
+@pytest.mark.parametrize(
+    ("export", "severity"), [(checked_report, Severity.CRITICAL), (served_report, Severity.WARNING)]
+)
+@pytest.mark.parametrize(
+    ("locks", "remark"),
+    [
+        ((b"/my-lock", b"/other"), ", some left by waiters on /my-lock"),
+        ((b"/@here",), ", some left by waiters on /?here"),
+        ((), ""),
+    ],
+)
+def test_session_leak_alert_has_the_count_and_the_lock_whose_waiters_leak(
+    export: Any, severity: Severity, locks: tuple[bytes, ...], remark: str
+) -> None:
+    metrics = export(a_session_leak(severity, 2_000_000, *locks))
+
+    assert_session_leak_alert(metrics, severity, f"2000000 keyless leases{remark}")
+
+
+def test_session_leak_alert_quotes_one_count_just_after_its_lock_is_found() -> None:
+    severity, name = Severity.CRITICAL, "lockdoctor_session_leak_leases"
+    (before,) = (it for it in checked_report(a_session_leak(severity, 60)) if it.name == name)
+    now = checked_report(a_session_leak(severity, 74, b"/my-lock"))
+    metrics = [Sample(name, before.labels, before.value, minutes=11), *now]
+
+    remark = "74 keyless leases, some left by waiters on /my-lock"
+    assert_session_leak_alert(metrics, severity, remark)
+
+
 def test_metrics_of_an_earlier_version_still_alert() -> None:
     assert_firing(UNNAMED, (CRITICAL, ""))
 
@@ -349,8 +412,7 @@ def checked(*locks: LockReport) -> list[Sample]:
 
 
 def served_for(*locks: LockReport) -> list[Sample]:
-    states = {"production": a_live_state(a_report(*locks))}
-    return samples(Exporter(10).render(states, last_reload_succeeded=True).decode())
+    return served_report(a_report(*locks))
 
 
 @pytest.mark.parametrize("severity", [Severity.WARNING, Severity.CRITICAL])
