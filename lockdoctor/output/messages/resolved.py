@@ -121,7 +121,10 @@ def _describe_ended(findings: Sequence[ResolvedFinding]) -> Iterator[str]:
         if (at := found.force_released_at) is not None:
             yield f"{_join_locks([found])} was force-released at {format_time(at)}."
     gone = [found for found in findings if found.force_released_at is None]
-    if gone[1:]:
+    # Each hold of a cycle was also suspected by itself, but the deadlock is what the user cured.
+    if gone and all(found.last_cycle_run == found.runs for found in gone):
+        yield f"The deadlock on {_join_locks(gone)} has ended."
+    elif gone[1:]:
         yield f"The findings on {_join_locks(gone)} have ended."
     elif gone:
         yield f"The {_name_finding(gone[0])} has ended."
