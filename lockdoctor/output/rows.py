@@ -1,6 +1,7 @@
 """The rows of the lock and lease tables as plain values, shared by terminal and HTML output."""
 
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -66,8 +67,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
     count: int = 1
     lease_id: LeaseId | None = None
     """The holder's lease; None for a folded row, a free lock, or a key without a lease."""
-    folded_leases: Sequence[LeaseId] = ()
-    """The holders' leases in a folded row of findings."""
+    folded: Sequence[LockReport] = ()
+    """The reports on the locks of a folded row."""
     ttl: TtlHistory | None = None
     held_s: float | None = None
     """A lower bound on the hold's age; in a folded row, the longest. None if the lock is free."""
@@ -83,6 +84,15 @@ class LockRow(Struct, frozen=True, kw_only=True):
     def status(self) -> str:
         """The word in the STATUS column."""
         return self.facts.status
+
+    @property
+    def status_text(self) -> str:
+        """The STATUS cell, which says why a word such as "blocking" is no finding."""
+        lock = self.report or self.folded[0]
+        if self.is_accepted:
+            return f"{self.status} (accepted)"
+        is_excused = lock.is_running_job and lock.leak and not lock.verdict.severity
+        return f"{self.status} (declared)" if is_excused else self.status
 
     @property
     def lease_text(self) -> str:
@@ -142,20 +152,10 @@ def describe_usual_length(lock: LockReport) -> str:
     return f"{'similar locks' if has_others else 'usually'} {text}" if text else ""
 
 
-def list_usual_cells(rows: Sequence[LockRow]) -> list[str]:
-    """Return the cells of the USUAL column; empty if no row has a usual length."""
-    cells = [(format_usual_length(row.report) or "?") if row.report else EMPTY_CELL for row in rows]
-    return cells if set(cells) - {"?", EMPTY_CELL} else []
-
-
-def list_pid_cells(rows: Sequence[LockRow], pids: Mapping[LeaseId, int]) -> list[str]:
-    """Return the cells of the PID column; empty if no row's holder was found."""
-    cells = []
-    for row in rows:
-        leases = [row.lease_id] if row.lease_id else row.folded_leases
-        found = sorted({str(pids.get(lease_id, "?")) for lease_id in leases})
-        cells.append("several" if found[2:] else ", ".join(found) or EMPTY_CELL)
-    return cells if set(cells) - {"?", EMPTY_CELL} else []
+def format_limit(locks: Sequence[LockReport]) -> str:
+    """Return the hold limit that a row's locks share; "" if they have none, or several."""
+    limit_s, *others = {lock.max_hold_s for lock in locks}
+    return "" if limit_s is None or others else formatting.duration(limit_s)
 
 
 def lock_row(
@@ -253,6 +253,12 @@ def lock_rows(
     return rows
 
 
+def last_segments(path: str) -> str:
+    """Return the last two segments of a lock's name or a file's path: orders/7."""
+    match = re.search(r"(?<=[^/]/)[^/]+/[^/]+/?$", path)
+    return match[0] if match else path
+
+
 def common_start[AnyStr: (bytes, str)](names: Sequence[AnyStr]) -> AnyStr:
     """Return the longest text that all of one or more names start with."""
     first, last = min(names), max(names)
@@ -287,8 +293,6 @@ class _Fold:
         name = f"({count:,} others)"
         if self.family is not None:
             name = f"{formatting.display_name(self.family)} ({count:,})"
-        # Only findings list their holders' leases, since a finding has a report of its own.
-        holders = (report.lock.holder for report in reports if report.has_finding)
         return LockRow(
             name=name,
             stem=formatting.display_name(self.stem) if self.family is None else None,
@@ -296,7 +300,7 @@ class _Fold:
             tone=lock_tone(first),
             kind=first.lock.kind,
             count=count,
-            folded_leases=[holder.lease_id for holder in holders if holder],
+            folded=reports,
             held_s=max(report.held_s for report in reports) or None,
             # Accepted in the config file, with no other finding left on the lock.
             is_accepted=first.verdict.accepted is not None and not first.has_finding,
@@ -390,14 +394,15 @@ def count_statuses(report: Report, groups: Iterable[LockReport] | None = None) -
     return counts
 
 
+def list_kind_counts(counts: Mapping[Kind, int]) -> list[str]:
+    """Word the counts by kind: ["190 locks", "10 elections"]."""
+    nouns = _KIND_NOUNS.items()
+    return [formatting.count(counts[kind], noun) for kind, noun in nouns if counts.get(kind)]
+
+
 def format_kind_counts(counts: Mapping[Kind, int]) -> str:
     """Format counts by kind: 190 locks, 10 elections."""
-    parts = (
-        formatting.count(counts[kind], _KIND_NOUNS[kind])
-        for kind in _KIND_NOUNS
-        if counts.get(kind)
-    )
-    return ", ".join(parts) or "0 locks"
+    return ", ".join(list_kind_counts(counts)) or "0 locks"
 
 
 class LeaseRow(NamedTuple):

@@ -19,9 +19,8 @@ from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
-from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.block import Block, explain_cycle
 from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_context
-from lockdoctor.output.messages.several_findings import explain_cycle
 from lockdoctor.output.messages.steps import Step, line_steps
 from lockdoctor.output.rows import MAX_ROWS
 
@@ -43,7 +42,7 @@ def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield a finding with its severity, followed by its evidence and next steps, indented."""
     block = Block(finding, report)
     headline, *evidence = describe_in_full(block)
-    # The locks of a cycle have no entries of their own, which would repeat their steps.
+    # The locks of a cycle have no entries of their own, which would repeat its steps.
     own = (member.finding for member in block.members[:MAX_ROWS])
     evidence += (finding_summary(it, report) for it in own if it.verdict.is_finding)
     yield f"{finding.verdict.severity.name}: {headline}"
@@ -92,7 +91,7 @@ def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
     """
     steps = block.steps if steps is None else steps
     # A hold in a cycle that is a finding has a summary of its own.
-    unflagged = (member for member in block.members if not member.finding.verdict.is_finding)
+    unflagged = [member for member in block.members if not member.finding.verdict.is_finding]
     known = line_steps((*explain_cycle(unflagged), *block.holder, *block.code))
     # Once the holder is known, no step says to look first, and the hold may be a healthy job.
     caution = [HOW_TO_TELL] if steps and block.is_log_next else []

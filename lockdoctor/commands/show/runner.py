@@ -24,7 +24,7 @@ from lockdoctor.remediation.not_found import explain_not_found, look_up_name_rec
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus, show_exit_status
 from lockdoctor.runtime.signals import FinishingReport
-from lockdoctor.runtime.terminal import print_message, terminal_height, terminal_width, write_result
+from lockdoctor.runtime.terminal import print_message, terminal_width, write_result
 from lockdoctor.scan.bootstrap import RunResult, execute_scan, write_html
 from lockdoctor.scan.prepare import Run, load_config, prepare_run
 from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
@@ -99,9 +99,7 @@ def run_show(flags: ShowFlags) -> ExitStatus:
     report = _add_earlier_keys(scanned.report, run)
     try:
         with FinishingReport():
-            parts = show_parts(
-                report, terminal_width(), height=terminal_height(), details=flags.details
-            )
+            parts = show_parts(report, terminal_width(), details=flags.details)
             write_result(flags.format, "the report", partial(write_document, report), parts)
     finally:  # write the files even if stdout is a closed pipe
         if flags.html:

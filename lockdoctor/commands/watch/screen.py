@@ -1,6 +1,5 @@
 """Draw the `watch` screen: a header line, the lock table, events, and the key hints."""
 
-import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -17,6 +16,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.events import FoldedEvent
 from lockdoctor.output.messages.findings import finding_headline
+from lockdoctor.output.messages.groups import explain_group, group_locks
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message, alarm_messages
@@ -24,7 +24,7 @@ from lockdoctor.output.rows import count_kinds, format_kind_counts, lock_row
 from lockdoctor.output.status import Tone, lock_status, lock_tone, verdict_tone
 from lockdoctor.output.terminal.blocks import message_parts
 from lockdoctor.output.terminal.charts import ttl_chart, ttl_title
-from lockdoctor.output.terminal.layout import render_lines
+from lockdoctor.output.terminal.layout import render_lines, wrap_shell_command
 from lockdoctor.output.terminal.show import lock_field_parts, queue_parts
 from lockdoctor.output.terminal.table import TONE_STYLES, elide, lock_table
 from lockdoctor.output.ttl_history import ttl_history
@@ -48,9 +48,6 @@ HELP = (
     ("?", "show or hide this help"),
     ("q", "quit"),
 )
-
-_SHELL_WORD = re.compile(r"""(?:[^\s'"\\]|\\.|'[^']*'|"[^"]*")+""")
-"""Matches one shell word, including any quoted parts and escapes in it."""
 
 
 def render_frame(ui: UiState, now: float, *, color: bool) -> list[str]:
@@ -76,7 +73,7 @@ def render_frame(ui: UiState, now: float, *, color: bool) -> list[str]:
         # reserves nothing for events; they get whatever rows it leaves.
         event_rows = 0 if ui.is_open else max(MIN_EVENT_ROWS, body_rows // 3)
         lock_rows = body_rows - (len(command) or event_rows)
-        notes = [] if ui.is_open else block(_note_parts(ui.report), lock_rows // 3)
+        notes = [] if ui.is_open else block(_note_parts(ui), lock_rows // 3)
         lock_rows -= len(notes)
         body = block(_main_parts(ui, lock_rows), lock_rows) + notes
         body += command or block(_event_lines(ui, body_rows - len(body)), body_rows - len(body))
@@ -129,8 +126,9 @@ def _keyless_summary(report: Report) -> Text:
     return Text(f"{lease_count:,} keyless{rate}" if lease_count else "", style=style)
 
 
-def _note_parts(report: Report | None) -> Iterator[RenderableType]:
-    """Yield what no row of the table shows: etcd alarms, and findings that name no lock."""
+def _note_parts(ui: UiState) -> Iterator[RenderableType]:
+    """Yield what no row shows: alarms, findings without a lock, and what the selected row means."""
+    report, selected = ui.report, ui.selected_lock
     if report is None:
         return
     notes = list(alarm_messages(report))
@@ -142,6 +140,9 @@ def _note_parts(report: Report | None) -> Iterator[RenderableType]:
         Message("NOTE", Tone.NEUTRAL, similar_prefix_text(similar))
         for similar in report.similar_prefixes
     ]
+    for group in group_locks(report, [selected] if selected and selected.has_finding else []):
+        label, tone = group.verdict.severity.name, verdict_tone(group.verdict)
+        notes.append(Message(label, tone, f"> {explain_group(group, report)}"))
     yield from message_parts(notes)
 
 
@@ -257,18 +258,3 @@ def _command_lines(step: Step | None, width: int, max_rows: int) -> Iterator[Tex
         lines = ["The command is too long for this screen."]
     yield from map(Text, lines)
     yield Text("Esc hides it. q quits and prints it.", style="dim")
-
-
-def wrap_shell_command(command: str, width: int) -> list[str]:
-    """
-    Wrap a shell command to a width, using backslash continuations.
-
-    A word that is longer than a line is not split.
-    """
-    lines = [""]
-    for word in _SHELL_WORD.findall(command):
-        if lines[-1] and len(lines[-1]) + len(word) + 3 > width:
-            lines[-1] += " \\"
-            lines.append(" ")
-        lines[-1] += f" {word}" if lines[-1] else word
-    return lines

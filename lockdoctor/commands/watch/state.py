@@ -17,7 +17,8 @@ from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.events import FoldedEvent, fold_events
-from lockdoctor.output.messages.steps import Step, release_step
+from lockdoctor.output.messages.finding_steps import release_step
+from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.suggested_commands import show_command
 from lockdoctor.output.status import lock_status
 

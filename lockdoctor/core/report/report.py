@@ -210,12 +210,6 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         return tuple(lock for lock in self.lock_groups if lock.has_finding)
 
     @cached_property
-    def blocking_jobs(self) -> tuple[LockReport, ...]:
-        """The declared jobs that block others, and are no finding only because of their limits."""
-        jobs = (lock for lock in self.lock_groups if lock.is_running_job)
-        return tuple(lock for lock in jobs if lock.leak and not lock.verdict.severity)
-
-    @cached_property
     def cycles(self) -> Mapping[bytes, list[LockReport]]:
         """The locks of each cycle of waits, by `CyclePart.first_lock`. `show` may have only one."""
         cycles = defaultdict(list)

@@ -172,7 +172,7 @@ class _Table(NamedTuple):
 
     def _lock_cells(self, lock: LockReport) -> Sequence[str]:
         row = lock_row(lock, self.report.sampled_since, self.report.creators)
-        status = badge(f"{row.status} (accepted)" if row.is_accepted else row.status, row.tone)
+        status = badge(row.status_text, row.tone)
         return self._cells(self.title(lock.lock), join_markup((status, _remark(lock))), row, lock)
 
     def _family_cells(self, family: _Family) -> Sequence[str]:

@@ -45,9 +45,16 @@ from lockdoctor.output.html.builder import (
 from lockdoctor.output.html.charts import lock_charts, ttl_chart
 from lockdoctor.output.html.locks import LockTitleRenderer, json_hint, lock_table, warns_in
 from lockdoctor.output.html.status import finding_anchor, report_banner, scan_status
-from lockdoctor.output.html.steps import code_block, folded_step_list, step_list
+from lockdoctor.output.html.steps import code_block, step_list
 from lockdoctor.output.messages import lock as lock_texts
-from lockdoctor.output.messages.block import Block, list_blocks, source_lines, unflagged_lines
+from lockdoctor.output.messages.all_clear import describe_declared_jobs
+from lockdoctor.output.messages.block import (
+    Block,
+    explain_cycle,
+    list_blocks,
+    source_lines,
+    unflagged_lines,
+)
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.cluster_map import (
     CHANGES_TITLE,
@@ -56,10 +63,11 @@ from lockdoctor.output.messages.cluster_map import (
     instance_rows,
 )
 from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_headline
+from lockdoctor.output.messages.groups import TEXTS, explain_group, group_locks
+from lockdoctor.output.messages.incident_steps import list_incident_steps
 from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.output.messages.reasons import explain_session, explain_verdict
 from lockdoctor.output.messages.run_notes import describe_run
-from lockdoctor.output.messages.several_findings import explain_cycle
 from lockdoctor.output.messages.summary import (
     Message,
     alarm_messages,
@@ -175,8 +183,7 @@ def render_footer(origin: PageOrigin | None, report: Report | None = None) -> Ma
 def render_overview(report: Report, title: LockTitleRenderer = lock_title) -> Iterator[Markup]:
     """Yield the sections under a scan's banner: locks, findings, the cluster map and details."""
     yield from _banners(alarm_messages(report))
-    # Skip the OK message, because the status banner already shows it.
-    messages = [message for message in remark_messages(report) if message.label != "OK"]
+    messages = list(remark_messages(report))
     yield from _banners(message for message in messages if message.tone is not Tone.NEUTRAL)
     if report.located_findings:
         yield from lock_table(report, title, is_folded=True)
@@ -185,10 +192,11 @@ def render_overview(report: Report, title: LockTitleRenderer = lock_title) -> It
     else:
         yield from _cluster_map(report)
         yield from lock_table(report, title)
-    yield _line_card(unflagged_lines(report), report)
+    yield _line_card([*unflagged_lines(report), *source_lines(report)], report)
     # Notes appear and disappear on a live page. Putting them at the bottom keeps the content above
     # from shifting while someone reads it.
-    if notes := [message.text for message in messages if message.tone is Tone.NEUTRAL]:
+    notes = [message.text for message in messages if message.tone is Tone.NEUTRAL]
+    if notes := list(filter(None, (describe_declared_jobs(report), *notes))):
         yield tag("h2", "Notes")
         yield tag("div", bullet_list(notes), class_="dim")
     yield from _detail_sections(report)
@@ -239,9 +247,7 @@ def _subject_sections(report: Report) -> Iterator[Markup]:
     yield from _banners(alarm_messages(report))
     yield from (render_lock_article(lock, report) for lock in report.all_locks)
     yield from (_session_article(session, report) for session in report.sessions)
-    yield from (
-        _finding_card(block, lock_title) for block in list_blocks(report) if not block.finding.lock
-    )
+    yield from (_finding_card(it, lock_title) for it in list_blocks(report) if not it.finding.lock)
     yield _line_card(source_lines(report), report)
     yield from _banners(coverage_messages(report))
     yield from _detail_sections(report)
@@ -252,16 +258,27 @@ def _banners(lines: Iterable[Message]) -> Iterator[Markup]:
 
 
 def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Markup]:
-    """Yield a card for each lock with findings, and for each finding that names no lock."""
+    """Yield a card for each finding. Several are grouped as in a terminal, and share steps."""
     blocks = list_blocks(report)
+    shown, groups = blocks[:MAX_FINDINGS], group_locks(report) if report.flagged_locks[1:] else []
+    if steps := list_incident_steps(groups, report) if groups else []:
+        yield from (tag("h2", "Next"), tag("article", step_list(steps, report.user_flags)))
     yield tag("h2", "Findings")
-    yield from (_finding_card(block, title) for block in blocks[:MAX_FINDINGS])
+    by_lock = {id(block.finding.lock): block for block in shown if groups and block.finding.lock}
+    for group in groups:
+        if own := [by_lock[id(lock)] for lock in group.locks if id(lock) in by_lock]:
+            if group.situation in TEXTS:  # else its cards say the same
+                yield tag("p", explain_group(group, report), class_="group")
+            yield from (_finding_card(block, title, is_grouped=True) for block in own)
+    yield from (_finding_card(it, title) for it in shown if id(it.finding.lock) not in by_lock)
     if blocks[MAX_FINDINGS:]:
         yield tag("p", and_more(len(blocks) - MAX_FINDINGS, "more finding", json_hint(report)))
 
 
-def _finding_card(block: Block, title: LockTitleRenderer) -> Markup:
+def _finding_card(block: Block, title: LockTitleRenderer, *, is_grouped: bool = False) -> Markup:
+    """Build a finding's card. In a group, it leaves out the cautions and steps that all share."""
     (verdict, lock), report = block.finding, block.report
+    steps = [it for it in block.steps if not is_grouped or it.is_revoke or it.text]
     lines = [*explain_cycle(block.members), *block.holder, *block.code, *block.also]
     fields = _line_fields(lines, report)
     tone = verdict_tone(verdict)
@@ -271,9 +288,9 @@ def _finding_card(block: Block, title: LockTitleRenderer) -> Markup:
         tag("header", badge(verdict_status(verdict), tone), heading),
         _with_chart(
             lock_charts(lock, report.sampled_since) if lock else None,
-            _finding_paragraph(block),
+            _finding_paragraph(block, with_hedge=not is_grouped),
             definition_list(fields) if fields else None,
-            folded_step_list(block.steps, report.user_flags),
+            step_list(steps, report.user_flags),
             # The other verdicts are about one lock of a cycle, and would read as about all of them.
             _evidence_list(lock.verdicts if lock and not block.finding.is_cycle else [verdict]),
         ),
@@ -309,10 +326,10 @@ def _with_chart(chart: Markup | None, *content: Markup | None) -> Markup:
     return tag("div", tag("div", *content), chart, class_="split")
 
 
-def _finding_paragraph(block: Block) -> Markup:
+def _finding_paragraph(block: Block, *, with_hedge: bool = True) -> Markup:
     """Build a finding's paragraph, with its acceptance and the lines of any deadlock cycle."""
-    text, *cycle = block.describe().split("\n")
-    if block.is_log_next:
+    text, *cycle = block.describe(with_hedge=with_hedge).split("\n")
+    if with_hedge and block.is_log_next:
         text += f" {HOW_TO_TELL}"
     if accepted := block.finding.verdict.accepted:
         text += f" Accepted until {accepted.until}: {safe(accepted.reason)}"

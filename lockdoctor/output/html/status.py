@@ -8,8 +8,10 @@ from lockdoctor.core.model.verdict import Severity, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.html.builder import Markup, badge, join_markup, stable_id, tag
+from lockdoctor.output.messages.all_clear import state_all_clear
 from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import build_headline
+from lockdoctor.output.messages.groups import group_locks, summarize_findings
 from lockdoctor.output.messages.next_warning import (
     format_next_warning,
     is_young_suspect,
@@ -69,7 +71,7 @@ def status_banner(status: str, problems: Iterable[str], detail: str = "", *, cal
 
 
 def report_banner(report: Report, status: str) -> Markup:
-    calm = "No findings"
+    calm = "No problems" if state_all_clear(report) else "No findings"
     if status == UNKNOWN:
         calm = "The scan is inconclusive"
     elif report.is_all_undetermined:
@@ -79,6 +81,8 @@ def report_banner(report: Report, status: str) -> Markup:
 
 def _counts(report: Report) -> Iterator[str]:
     """Yield the banner's counts: all locks, then suspect, unclassified and accepted ones."""
+    if report.flagged_locks[1:]:
+        yield f"{summarize_findings(group_locks(report), report)[:-1]}, among"
     yield f"{format_kind_counts(count_kinds(report))}."
     suspects = [lock for lock in report.recognized_groups if is_young_suspect(lock)]
     if suspects:

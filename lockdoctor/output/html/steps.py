@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.builder import (
     Markup,
-    collapsed_section,
     definition_list,
     join_markup,
     tag,
@@ -14,21 +13,8 @@ from lockdoctor.output.html.builder import (
 from lockdoctor.output.messages.steps import Step
 
 
-def folded_step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
-    """Build the list of steps. Those after the first command go in a collapsed section."""
-    steps = list(steps)
-    shown = next((number for number, step in enumerate(steps, 1) if step.command), len(steps))
-    # One visible command of several choices would look like the one to run.
-    if sum(step.is_revoke for step in steps[shown - 1 : shown + 1]) > 1:
-        return step_list(steps, user_flags)
-    first = step_list(steps[:shown], user_flags)
-    if not (rest := steps[shown:]):
-        return first
-    labels = " · ".join(dict.fromkeys(step.label for step in rest if step.label))
-    return join_markup((first, collapsed_section(labels or "More", step_list(rest, user_flags))))
-
-
 def step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
+    """Build a list of steps, each with its label."""
 
     def label(step: Step) -> Markup:
         return join_markup((step.label, tag("small", step.note) if step.note else None))

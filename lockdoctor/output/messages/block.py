@@ -12,8 +12,8 @@ from itertools import islice
 
 from msgspec import Struct
 
-from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more
-from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
+from lockdoctor.core.formatting import and_more
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
@@ -24,16 +24,17 @@ from lockdoctor.output.messages.code_lines import (
     find_code_answer,
     list_lines,
 )
-from lockdoctor.output.messages.cycle_steps import list_cycle_steps, sort_cycle_locks
+from lockdoctor.output.messages.finding_steps import finding_steps, list_cycle_steps
 from lockdoctor.output.messages.findings import (
     brief_title,
     cycle_lines,
     find_own_finding,
     finding_headline,
     finding_text,
-    join_names,
+    name_some,
     underlying_leak,
 )
+from lockdoctor.output.messages.groups import explain_own_hold
 from lockdoctor.output.messages.holder import (
     NOT_READ,
     describe_source_gaps,
@@ -47,21 +48,18 @@ from lockdoctor.output.messages.holder import (
     list_leaking_clients,
 )
 from lockdoctor.output.messages.situations import (
-    PROOFS,
-    RELEASABLE,
-    LeakSign,
+    UNPROVEN,
     Situation,
     classify_finding,
-    find_leak_sign,
 )
-from lockdoctor.output.messages.steps import Step, finding_steps
+from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.status import main_verdict
 
 MAX_UNFOLDED = 3
 """How many locks without a finding get their Holder and Code lines."""
 
-ALSO = "Also"
+ALSO, NOTE = "Also", "Note"
 
 
 class Block(Struct, frozen=True, dict=True):
@@ -69,80 +67,64 @@ class Block(Struct, frozen=True, dict=True):
 
     finding: Finding
     report: Report
-    is_brief: bool = False
-    """Whether to omit the remarks that each of several blocks would repeat."""
     is_one_lock: bool = False
     """Whether to leave out the other locks of a cycle."""
 
     @classmethod
-    def of_lock(cls, lock: LockReport, report: Report, *, is_brief: bool = False) -> Block:
+    def of_lock(cls, lock: LockReport, report: Report) -> Block:
         """Return the block of any lock, with or without a finding."""
-        return cls(Finding(main_verdict(lock), lock), report, is_brief, is_one_lock=True)
+        return cls(Finding(main_verdict(lock), lock), report, is_one_lock=True)
 
     @property
     def cycle_locks(self) -> list[LockReport]:
-        """The locks to give a step each, if the finding is about a cycle or one of its holds."""
+        """The locks that the steps are for, if the finding is about a cycle or one of its holds."""
         lock, cycle = self.finding.lock, self.finding.cycle
         if lock is None or cycle is None:
             return []
         if self.finding.is_cycle and not self.is_one_lock:
-            return sort_cycle_locks(self.report.cycles[cycle.first_lock])
+            return self.report.cycles[cycle.first_lock]
         return [lock]
 
     @cached_property
     def members(self) -> list[Block]:
         """The blocks that a cycle's locks would have without it; empty for any other finding."""
         locks = self.cycle_locks if self.finding.is_cycle else []
-        is_brief = self.is_brief or len(locks) > 1
-        return [Block(find_own_finding(lock), self.report, is_brief) for lock in locks]
+        return [Block(find_own_finding(lock), self.report) for lock in locks]
 
     @cached_property
     def holder(self) -> list[HolderLine]:
         """The Holder lines; empty if the process is unknown and no search was made."""
         if self.finding.is_cycle:
             return merge_lines(((it, it.holder) for it in self.members), len(self.members))
-        return holder_lines(self.finding, self.report, is_brief=self.is_brief)
+        return holder_lines(self.finding, self.report)
 
     @cached_property
     def code(self) -> list[HolderLine]:
         """The Code, Stack and Fix lines."""
         if self.finding.is_cycle:
             return merge_lines(((it, it.code) for it in self.members), len(self.members))
-        return code_lines(underlying_leak(self.finding), self.report, is_brief=self.is_brief)
+        return code_lines(underlying_leak(self.finding), self.report)
 
     @cached_property
     def steps(self) -> list[Step]:
-        """Up to four next steps. A cycle has more, because each of its locks gets one."""
-        if self.cycle_locks:
-            return list_cycle_steps(self.cycle_locks, self.report)
+        """Up to four next steps."""
+        if cycle := self.finding.cycle:
+            return list_cycle_steps(self.cycle_locks, cycle, self.report)
         return finding_steps(self.finding, self.report)
 
     @cached_property
     def situation(self) -> Situation:
         return classify_finding(self.finding)
 
-    @cached_property
-    def leak_sign(self) -> LeakSign | None:
-        """The evidence that the hold has leaked; None if it has none, or has an excuse."""
-        return find_leak_sign(self.finding) if self.situation in RELEASABLE else None
-
     @property
     def is_unproven(self) -> bool:
         """Whether the hold has neither a proof of a leak nor an excuse, so the user must check."""
-        return self.situation in RELEASABLE and self.leak_sign not in PROOFS
+        return self.situation in UNPROVEN
 
     @property
     def is_log_next(self) -> bool:
         """Whether the holder is known, and its log is the next way to tell a leak from a job."""
         return self.is_unproven and is_holder_known(self.finding, self.report)
-
-    @cached_property
-    def is_long_hold(self) -> bool:
-        """Whether the finding is a possible leak whose lease will not expire soon."""
-        verdict, lock = underlying_leak(self.finding)
-        if lock is None or verdict.kind not in LOCK_LEAKS or lock.has_holder_exited:
-            return False
-        return not lock.is_not_kept_alive or lock.slow_expiry is not None
 
     @property
     def needs_hedge(self) -> bool:
@@ -197,67 +179,41 @@ def list_separate_findings(report: Report) -> Sequence[Finding]:
     return [it for it in report.located_findings if not it.is_part_of_cycle]
 
 
-def name_locks(blocks: Sequence[Block]) -> str:
-    """List the locks of some blocks: "/a, /b, /c", or "/a, /b and 40 more"."""
-    locks = (block.finding.lock for block in blocks[:MAX_ROWS])
-    names = [brief_title(lock) for lock in locks if lock]
-    return join_names(names, len(blocks)) if blocks[MAX_ROWS:] else ", ".join(names)
+def explain_cycle(members: Sequence[Block]) -> list[HolderLine]:
+    """Return a line for each thing that is known of some holds in a cycle."""
+    texts = ((it, explain_own_hold(it.finding.lock)) for it in members if it.finding.lock)
+    return merge_lines(((it, [HolderLine(NOTE, text)]) for it, text in texts if text), 0)
 
 
 def merge_lines(
-    details: Iterable[tuple[Block, Sequence[HolderLine]]],
-    lock_count: int,
-    *,
-    shows_all: bool = False,
+    details: Iterable[tuple[Block, Sequence[HolderLine]]], lock_count: int
 ) -> list[HolderLine]:
     """Return each line of several blocks once. It names its locks, unless it applies to all."""
-    by_line: dict[HolderLine, list[Block]] = defaultdict(list)
+    by_line: dict[HolderLine, list[LockReport]] = defaultdict(list)
     for block, lines in details:
         for line in lines:
-            by_line[line].append(block)
-    merged = []
-    for line, blocks in islice(by_line.items(), None if shows_all else MAX_ROWS):
-        # An "Also" line is a headline, which begins with its lock's name.
-        if len(blocks) == lock_count or line.is_command or line.label == ALSO:
-            merged.append(line)
-        else:
-            merged.append(line.about(name_locks(blocks)))
+            by_line[line] += filter(None, [block.finding.lock])
+    merged = [
+        line
+        if len(locks) == lock_count or line.is_command
+        else line.about(name_some(locks, brief_title, MAX_ROWS))
+        for line, locks in islice(by_line.items(), MAX_ROWS)
+    ]
     if more := len(by_line) - len(merged):
-        merged.append(HolderLine(ALSO, and_more(more, "more line", ALL_FLAG_HINT)))
+        merged.append(HolderLine(ALSO, and_more(more, "more line", "`show LOCK` has them")))
     return merged
 
 
-def drop_repeated_cautions(lines: Iterable[HolderLine], shown: set[HolderLine]) -> list[HolderLine]:
-    """Remove the caution from each line that an earlier lock had too. Note the others."""
-    kept = []
-    for line in lines:
-        text = line.text.removesuffix(line.caution) if line in shown else line.text
-        kept.append(line._replace(text=text))
-        shown.add(line)
-    return kept
-
-
-def unflagged_lines(report: Report, *, with_keyless: bool = True) -> list[HolderLine]:
-    """
-    Return the Holder and Code lines for what has no finding, then any source failures.
-
-    Args:
-        with_keyless: False if `list_traced_locks` already gives the owners of keyless leases.
-    """
-    lines: list[HolderLine] = []
-    cautioned: set[HolderLine] = set()
-    for block in islice(_list_unflagged_blocks(report), MAX_UNFOLDED):
-        first, *rest = *drop_repeated_cautions(block.holder, cautioned), *block.code
-        if block.finding.lock and report.lock_count > 1:
-            first = first.about(brief_title(block.finding.lock))
-        lines += first, *rest
-    return lines + (source_lines(report) if with_keyless else _list_unread(report))
+def unflagged_lines(report: Report) -> list[HolderLine]:
+    """Return the Holder and Code lines of the first few locks that have no finding."""
+    blocks = islice(_list_unflagged_blocks(report), MAX_UNFOLDED)
+    return merge_lines(((it, [*it.holder, *it.code]) for it in blocks), report.lock_count)
 
 
 def unknown_key_lines(report: Report) -> list[HolderLine]:
     """Return the --local and --source results for keys of unknown kind."""
     keys = select_traced_keys(report.unknown_rows, report.possible_locks)
-    blocks = (Block(Finding(key.verdict, key), report, is_brief=True) for key in keys)
+    blocks = (Block(Finding(key.verdict, key), report) for key in keys)
     key_count = count_covered_locks(report.unknown_rows or report.possible_locks)
     return merge_lines(((block, [*block.holder, *block.code]) for block in blocks), key_count)
 
@@ -287,7 +243,7 @@ def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
 
 def source_lines(report: Report) -> list[HolderLine]:
     """Return lines that name the owners of unflagged keyless leases, and any unreadable sources."""
-    return keyless_lines(report) + _list_unread(report)
+    return keyless_lines(report) + unread_lines(report)
 
 
 def keyless_lines(report: Report) -> list[HolderLine]:
@@ -299,8 +255,11 @@ def keyless_lines(report: Report) -> list[HolderLine]:
     # Beside dropped sessions, a healthy service's pool would look like a second leak.
     leaking = list_leaking_clients(report) if has_dropped_sessions(report) else ()
     lines = keepalive_process_lines(report, keyless, is_leak=is_only, clients=leaking)
+    if not (leaking or is_only):  # they may be a pool, which holds nothing
+        lines = [line._replace(label="Leases") for line in lines]
     return lines + list_lines(report.session_code, report.source_root) if lines else lines
 
 
-def _list_unread(report: Report) -> list[HolderLine]:
+def unread_lines(report: Report) -> list[HolderLine]:
+    """Return a line for each process, dump, capture or log that could not be read."""
     return [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]

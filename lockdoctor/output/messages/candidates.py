@@ -75,7 +75,7 @@ def candidate_lines(
     names = [Client.of(process).description for process in candidates]
     more = f" and {len(names) - MAX_LISTED:,} more" if names[MAX_LISTED:] else ""
     each, subject = ("each ", "They") if candidates[1:] else ("", "It")
-    elsewhere = _describe_elsewhere(report, lock, candidates)
+    elsewhere = f"{_name_unsearched(report)}, or in another process"
     if has_only_old_replies(report, leases):
         fact, caution = "has had a keepalive reply, but no new one was seen.", ""
     elif len(leases) > 1:
@@ -88,23 +88,8 @@ def candidate_lines(
         holder = exited if lacks_keepalives(lock) else "with the holder"
         caution = f" {subject} may only be waiting, {holder} {elsewhere}."
     text = f"{', '.join(names[:MAX_LISTED])}{more}: {each}{fact}{caution}"
-    line = HolderLine(CANDIDATES, text, caution=caution)
+    line = HolderLine(CANDIDATES, text)
     return [line] if candidates[1:] else [line, *log_lines(candidates)]
-
-
-def _describe_elsewhere(
-    report: Report, lock: LockReport | None, candidates: Sequence[LocalProcess]
-) -> str:
-    """Say where a holder can be if it is none of the candidates."""
-    others = [process for process in _list_possible(report, lock) if process not in candidates]
-    # A worker that has dropped its lock object no longer has the ID, but another worker of the
-    # same service that tried the lock may have it. So name the candidates' peers first.
-    titles = {process.title for process in candidates}
-    others.sort(key=lambda process: (process.title not in titles, not process.is_cpython))
-    room = MAX_LISTED - len(candidates)
-    if others and room > 0:
-        return f"{_name_unsearched(report)}, or in {_join_alternatives(others, room)}"
-    return "on another host or in another process"
 
 
 def _list_possible(report: Report, lock: LockReport | None) -> list[LocalProcess]:
@@ -161,7 +146,7 @@ def _describe_search(report: Report, lock: LockReport | None) -> Iterator[Holder
         hints = _UNCONNECTED_HINT if report.user_flags.has_local else ""
         hints += "" if report.window_s else _NO_WAIT_HINT
         text = f"not found. {elsewhere}, or be {_join_alternatives(possible)}.{hints}"
-        yield HolderLine(HOLDER, text, caution=hints)
+        yield HolderLine(HOLDER, text)
     elif searched:
         where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
         # An unreadable process is a likelier explanation than another host.
@@ -174,9 +159,9 @@ def _describe_search(report: Report, lock: LockReport | None) -> Iterator[Holder
         yield HolderLine(HOLDER, "not found." if is_pid_only else nobody)
 
 
-def _join_alternatives(processes: Sequence[LocalProcess], limit: int = MAX_LISTED) -> str:
+def _join_alternatives(processes: Sequence[LocalProcess]) -> str:
     """Name some processes: "a (pid 1), b (pid 2), c (pid 3) or 2 more"."""
-    names = [Client.of(process).name for process in processes[:limit]]
+    names = [Client.of(process).name for process in processes[:MAX_LISTED]]
     if more := len(processes) - len(names):
         names.append(f"{more:,} more")
     return " or ".join(filter(None, [", ".join(names[:-1]), names[-1]]))

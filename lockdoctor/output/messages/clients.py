@@ -38,8 +38,6 @@ class HolderLine(NamedTuple):
     """The sentence after that list."""
     subject: str = ""
     """The locks that the list is about, unless that is clear."""
-    caution: str = ""
-    """The end of `text` that a screen leaves out if it has shown the same line before."""
 
     def about(self, subject: str) -> HolderLine:
         """Return the line with the names of its locks before it."""
@@ -105,11 +103,12 @@ def merge_clients(report: Report) -> Iterator[Client]:
 def log_lines(processes: Iterable[LocalProcess]) -> list[HolderLine]:
     """Return the log files or `journalctl` commands of some processes, ready to paste."""
     logs = dict.fromkeys(log for process in processes for log in process.logs)
-    return [HolderLine(LOG, _format_log(log), is_command=True) for log in logs]
+    return [HolderLine(LOG, format_log(log), is_command=True) for log in logs]
 
 
-def _format_log(log: LogLocation) -> str:
-    text = " ".join(map(quote_word, log.words))
+def format_log(log: LogLocation, directory: str = "") -> str:
+    """Return a log's path or command, ready to paste, without a directory that is named once."""
+    text = " ".join(quote_word(word.removeprefix(directory)) for word in log.words)
     return f"probably {text}" if log.is_guess else text
 
 

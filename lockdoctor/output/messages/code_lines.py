@@ -51,6 +51,9 @@ from lockdoctor.output.messages.holder import list_leaking_pids
 
 CODE, STACK, FIX = "Code", "Stack", "Fix"
 
+HANG_CAUTION = "; a hang keeps the lock"
+"""Alone, "release is deferred" reads as an all-clear."""
+
 _NO_CODE = CodeList()
 _LEAKED_STATES = (CreatorState.RETURNED, CreatorState.PARKED)
 
@@ -67,7 +70,7 @@ def may_have_code(report: Report) -> bool:
     return has_input or not types.isdisjoint(report.evidence_types)
 
 
-def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
+def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
     """Return a finding's Code, Stack and Fix lines, from --source or else from goroutine dumps."""
     if abandoned := list(_abandoned_lease_lines(finding, report)):
         return abandoned
@@ -76,17 +79,18 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     listed, root = find_code_list(finding, report), report.source_root
     if not listed.places and isinstance(answer, CodeUndecided):
         listed = replace(listed, remark=answer.describe())
-    elif listed.places and (doubt := _doubt(finding, listed, is_brief=is_brief)):
+    elif listed.places and (doubt := _doubt(finding, listed)):
         listed = replace(listed, remark=doubt)
     if finding.verdict.kind is VerdictKind.LOST_LOCK:  # "a hang keeps the lock" would be false
         listed = listed.with_places(replace(place, is_deferred=False) for place in listed.places)
-    restart = _describe_restart(finding, report) if listed.fix and not is_brief else ""
+    is_in_cycle = finding.lock is not None and finding.lock.cycle is not None
+    restart = _describe_restart(finding, report) if listed.fix and not is_in_cycle else ""
     waits = list(describe_lock_waits(finding.lock, listed.places, report)) if finding.lock else []
     if waits:  # a creator that is in Lock would be listed twice
         stacks = (it for it in listed.stacks if it.basis is StackBasis.FUNCTION)
         listed = replace(listed, stacks=tuple(stacks))
     # Other locks, and other functions, share this code. Only a stack shows which hold it leaked.
-    is_shared = finding.lock is not None and (is_brief or len(listed.places) > 1)
+    is_shared = is_in_cycle or (finding.lock is not None and len(listed.places) > 1)
     is_confirmed = isinstance(answer, LeakingCode) and answer.creator in _LEAKED_STATES
     is_doubtful = is_shared and not is_confirmed
     lines = list_lines(listed, root, restart, is_doubtful=is_doubtful) or list(
@@ -125,9 +129,8 @@ def list_lines(
     """
     shown, hidden = split_places(listed.places, MAX_DETAILED_PLACES)
     places = [replace(place, file=_format_path(place.file, root)) for place in shown]
-    # Alone, "release is deferred" reads as an all-clear.
     for index in [index for index, place in enumerate(places) if place.is_deferred][:1]:
-        places[index] = replace(places[index], fact=f"{places[index].fact}; a hang keeps the lock")
+        places[index] = replace(places[index], fact=places[index].fact + HANG_CAUTION)
     remark = listed.remark
     rows = (" ".join(filter(None, format_place(place))) for place in places)
     text = "\n".join(filter(None, [*rows, count_places(hidden), remark]))
@@ -189,12 +192,6 @@ def _format_frame(frame: CodePlace) -> str:
     return replace(frame, file=frame.file.rpartition("/")[2]).describe()
 
 
-def locate_leak(finding: Finding) -> tuple[str, int] | None:
-    """Return the file and line that can leak a finding's lock, if --source names one."""
-    answer = find_code_answer(finding)
-    return (answer.culprit.file, answer.culprit.line) if isinstance(answer, Fixable) else None
-
-
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
     """Return what --source shows about a finding; None if it was not used."""
     # This runs several times for each of thousands of findings, and `isinstance` with a long union
@@ -243,7 +240,7 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
             return
 
 
-def _doubt(finding: Finding, listed: CodeList, *, is_brief: bool) -> str:
+def _doubt(finding: Finding, listed: CodeList) -> str:
     """Say why the holder's process confirmed none of the places; "" if that does not help."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
     # The stack of the session's creator says more. Any other goroutine confirms nothing.
@@ -258,8 +255,6 @@ def _doubt(finding: Finding, listed: CodeList, *, is_brief: bool) -> str:
     if undecided.why is CodeDoubt.HANDED_ON:
         # That is true of every program with a lock helper, so it matters only before a fix.
         return "Not confirmed: other code may be using the session." if listed.fix else ""
-    if is_brief and undecided.why is CodeDoubt.NO_STACK:
-        return ""  # without --pprof, this is true of every Go process
     return f"Not confirmed: {undecided.describe_doubt()}"
 
 

@@ -146,7 +146,7 @@ def _suggest_release(
 ) -> SuggestedCommand:
     verdict, lock = finding
     release = prepare_release(lock, user_flags, verdict, notes) if lock else None
-    line = release_command([release], user_flags) if release else None
+    line = release_command(release, user_flags) if release else None
     return SuggestedCommand("Free the lock (asks first)", (line,) if line else (), is_revoke=True)
 
 

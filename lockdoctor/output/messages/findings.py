@@ -1,8 +1,7 @@
 """The sentences that describe one finding: its headline and its context."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.fact import Evidence
@@ -40,7 +39,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.core.locks.hand_made import is_named_like_leader
-from lockdoctor.core.locks.leases import LeaseId, hex_id
+from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import Basis, Seniority
 from lockdoctor.core.model.verdict import (
     FLAGGING_VERDICTS,
@@ -66,6 +65,9 @@ from lockdoctor.output.rows import MAX_ROWS
 
 MAX_LISTED = 2
 """How many names, reasons or gaps a message lists. The rest are only counted."""
+
+MAX_NAMED = 4
+"""A list of up to this many is named in full."""
 
 MAX_CYCLE_SESSIONS = 4
 
@@ -122,15 +124,6 @@ def find_own_finding(lock: LockReport) -> Finding:
     """Return the verdict on a lock's hold apart from any cycle. It may not be a finding yet."""
     own = [verdict for verdict in lock.verdicts if verdict.kind is not VerdictKind.DEADLOCK]
     return Finding(next((it for it in own if it.kind in FLAGGING_VERDICTS), own[0]), lock)
-
-
-def find_leaking_lease(finding: Finding) -> LeaseId | None:
-    """Return the holder's lease if a finding is a leak or a suspected leak; otherwise None."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None or lock.is_presumed_leader:  # never free it with the session's leaks
-        return None
-    is_leak = verdict.kind in LOCK_LEAKS and not lock.lock.foreign_holder
-    return verdict.leases[0] if is_leak and verdict.leases else None
 
 
 def finding_text(finding: Finding, report: Report, *, with_hedge: bool = True) -> str:
@@ -202,15 +195,7 @@ def _cycle_headline(lock: LockReport, part: CyclePart, reason: str, report: Repo
     if jobs:
         subject = "they are" if names[1:] else "it is"
         reason = f"{subject} in a cycle of waits with {count(len(jobs), 'declared job')}"
-    return Headline(name_cycle(names), "may be deadlocked", reason)
-
-
-def name_cycle(locks: Collection[bytes]) -> str:
-    """Name a cycle's locks: "/a, /b and /c", or "/a, /b and 40 more"."""
-    *leading, last = names = [brief_name(name) for name in islice(locks, MAX_ROWS)]
-    if len(locks) > MAX_ROWS or not leading:
-        return join_names(names, len(locks))
-    return f"{', '.join(leading)} and {last}"
+    return Headline(name_some(names, brief_name, MAX_ROWS), "may be deadlocked", reason)
 
 
 def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = False) -> str:
@@ -437,5 +422,16 @@ def join_names(names: Sequence[str], total: int | None = None) -> str:
     """
     shown = list(names[:MAX_LISTED])
     more = (len(names) if total is None else total) - len(shown)
-    *leading, last = [*shown, f"{more:,} more"] if more else shown
+    return join_words([*shown, f"{more:,} more"] if more else shown)
+
+
+def name_some[T](items: Sequence[T], name: Callable[[T], str], limit: int = MAX_NAMED) -> str:
+    """Name all items if there are at most `limit`: "a, b and c". Else "a, b and 40 more"."""
+    names = list(map(name, items[:limit]))
+    return join_names(names, len(items)) if items[limit:] else join_words(names)
+
+
+def join_words(words: Sequence[str]) -> str:
+    """Join one or more words: "a, b and c"."""
+    *leading, last = words
     return f"{', '.join(leading)} and {last}" if leading else last

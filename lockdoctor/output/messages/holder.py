@@ -63,14 +63,11 @@ _PARTIAL_DUMP = (
 )
 
 
-def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
+def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
     """
     Return lines that name a finding's process, or that say why none was found.
 
     If several sources name a process, the best source is used.
-
-    Args:
-        is_brief: Leave out how the process was identified.
     """
     verdict, lock = finding
     if lock is None:
@@ -83,9 +80,7 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         return []
     if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
         first, *others = (
-            _name_holder(
-                client, is_by_replies=client.only_receives([key.lease_id]) and not is_brief
-            )
+            _name_holder(client, is_by_replies=client.only_receives([key.lease_id]))
             for client in clients[:MAX_LISTED]
         )
         if waiters := describe_own_waiters(lock, report):
@@ -160,15 +155,6 @@ def find_holding_client(lock: LockReport, report: Report) -> Client | None:
     return next((client for client in clients if key and key.lease_id in client.leases), None)
 
 
-def map_holder_pids(report: Report) -> dict[LeaseId, int]:
-    """Map each lease that this run traced to a local process to the PID in its Holder line."""
-    pids: dict[LeaseId, int] = {}
-    for client in merge_clients(report):
-        if client.local:
-            pids = dict.fromkeys(client.leases, client.local.pid) | pids
-    return pids
-
-
 def count_waiters_in_holder_process(lock: LockReport, report: Report) -> int:
     """Count the waiters at the head of a lock's queue that are in its holder's process."""
     client = find_holding_client(lock, report)
@@ -190,15 +176,8 @@ def has_searched(report: Report) -> bool:
 
 
 def may_have_found_holders(report: Report) -> bool:
-    """Return False if `is_holder_found` is false for every lock."""
+    """Return whether this run has inspected a process, or has found a client's address."""
     return has_searched(report) or not _ADDRESS_TYPES.isdisjoint(report.evidence_types)
-
-
-def is_holder_found(finding: Finding, report: Report) -> bool:
-    """Return whether this run, and not only an earlier one, found a lock's process or address."""
-    if finding.lock and find_holding_client(finding.lock, report):
-        return True
-    return any(_address_lines(finding))
 
 
 def is_holder_known(finding: Finding, report: Report) -> bool:
@@ -290,7 +269,7 @@ def keepalive_process_lines(
     # so that the number agrees with the rest of the report.
     keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
     counted, noun = (keyless, "keyless lease") if keyless & {*leases} else ({*leases}, "lease")
-    dropped = counted & _select_keyless(report, SessionState.DROPPED)
+    dropped = counted & select_keyless(report, SessionState.DROPPED)
     lines = []
     for client in sorted(
         clients or merge_clients(report), key=lambda it: -len(counted & it.leases)
@@ -321,7 +300,8 @@ def keepalive_process_lines(
     return lines
 
 
-def _select_keyless(report: Report, *states: SessionState) -> set[LeaseId]:
+def select_keyless(report: Report, *states: SessionState) -> set[LeaseId]:
+    """Return the keyless leases whose Session is in one of these states."""
     return {it.trace.lease_id for it in report.sessions if it.session_state in states}
 
 
@@ -332,7 +312,7 @@ def _has_several(client: Client, leases: set[LeaseId]) -> bool:
 
 def has_dropped_sessions(report: Report) -> bool:
     """Return whether a process has dropped several keyless sessions, even without a finding."""
-    dropped = _select_keyless(report, SessionState.DROPPED)
+    dropped = select_keyless(report, SessionState.DROPPED)
     return any(_has_several(client, dropped) for client in merge_clients(report))
 
 
@@ -342,8 +322,8 @@ def list_leaking_clients(report: Report) -> list[Client]:
 
     How many a process has proves nothing, because a healthy pool can be of any size.
     """
-    keyless = _select_keyless(report, *SessionState)
-    dropped = _select_keyless(report, SessionState.DROPPED)
+    keyless = select_keyless(report, *SessionState)
+    dropped = select_keyless(report, SessionState.DROPPED)
     gained = {session.trace.lease_id for session in report.sessions if session.is_gained}
     leaking = (
         client
@@ -355,7 +335,7 @@ def list_leaking_clients(report: Report) -> list[Client]:
 
 def list_leaking_pids(report: Report) -> list[int]:
     """Return the local processes whose leaked sessions `revoke --sessions --pid` would offer."""
-    offered = _select_keyless(report, SessionState.DROPPED, SessionState.NOT_KNOWN)
+    offered = select_keyless(report, SessionState.DROPPED, SessionState.NOT_KNOWN)
     processes = filter(None, (client.local for client in list_leaking_clients(report)))
     return [process.pid for process in processes if process.leases & offered]
 

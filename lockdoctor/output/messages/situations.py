@@ -1,14 +1,14 @@
-"""Sort a finding by what its reader should do: its situation, and its evidence of a leak."""
+"""Sort a finding by what can be said of it, which decides its sentence and its next steps."""
 
 import enum
 
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
-from lockdoctor.core.evidence.holds import FarBeyondPast, MovesByExpiry
+from lockdoctor.core.evidence.holds import MovesByExpiry
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
     SESSION_LEAKS,
-    Confidence,
     Verdict,
     VerdictKind,
     first_evidence,
@@ -19,34 +19,49 @@ from lockdoctor.output.messages.findings import underlying_leak
 
 
 class Situation(enum.Enum):
-    """The category of a finding that determines which next steps are suggested."""
+    """The kinds of findings, with the strongest evidence first."""
 
+    CYCLE = enum.auto()
+    """The finding is on a whole cycle of waits."""
+    OVER_LIMIT = enum.auto()
+    OVER_LIMIT_OR_LEADER = enum.auto()
     HOLDER_EXITED = enum.auto()
-    NOT_KEPT_ALIVE = enum.auto()
-    """No recent keepalive was seen. The holder may be gone, paused, or renew rarely or never."""
-    PRESUMED_LEADER = enum.auto()
-    """The lock is named like a leader election. It is freed only after it exceeds a limit."""
-    MAY_BE_WAITING = enum.auto()
+    DROPPED = enum.auto()
+    """The holder has dropped its Session, as some healthy jobs do too."""
+    RETURNED = enum.auto()
+    """A stack shows that the function that acquired the lock has returned without releasing it."""
+    OPEN_SESSIONS = enum.auto()
+    RETRIES = enum.auto()
+    """A long hold in a cycle of waits that time out. Only a report's groups tell these apart."""
+    LONG_HOLD = enum.auto()
     """
-    The key may be a waiter. The steps are for an older key in its directory, the possible holder.
+    The holder may be a leader, or a long job.
+
+    Waiters prove no leak, since they queue behind a healthy job too. Nor does a hold that is far
+    longer than its neighbors', or a function that leaks on one path but also serves healthy jobs.
     """
     BEFORE_LIMIT = enum.auto()
     """The lock blocks others, but is not proven to be over its limit."""
-    KNOWN_LEAK = enum.auto()
-    """The hold has one of the `PROOFS`, and its holder is not a leader."""
-    POSSIBLE_LEAK = enum.auto()
-    """The holder may be a leader, or a long job."""
+    MAY_BE_WAITING = enum.auto()
+    """The key may be a waiter. The steps are for an older key in its directory."""
+    PRESUMED_LEADER = enum.auto()
+    """The lock is named like a leader election. It is freed only after it exceeds a limit."""
+    NOT_KEPT_ALIVE = enum.auto()
+    """No recent keepalive was seen. The holder may be gone, paused, or renew rarely or never."""
     SLOW_HOLDER = enum.auto()
-    CYCLE = enum.auto()
-    """The finding is on a whole cycle of waits. `cycle_steps` has the steps for its locks."""
     SESSION_LEAK = enum.auto()
     OTHER = enum.auto()
 
     __hash__ = object.__hash__  # Enum's own is Python code, and runs for each finding
 
 
-RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
-"""The situations in which one command may free a lock together with a more severe one."""
+PROVEN = frozenset({Situation.OVER_LIMIT, Situation.RETURNED, Situation.OPEN_SESSIONS})
+"""The situations in which a hold is known to have leaked, and its holder is not a leader."""
+
+UNPROVEN = frozenset({Situation.DROPPED, Situation.LONG_HOLD})
+"""The situations in which only the user can tell whether a hold has leaked."""
+
+RELEASABLE = PROVEN | UNPROVEN | {Situation.OVER_LIMIT_OR_LEADER}
 
 
 def classify_finding(finding: Finding) -> Situation:
@@ -70,69 +85,21 @@ def classify_finding(finding: Finding) -> Situation:
 
 
 def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
-    """Return the first excuse that a leak or suspect has, or else how certain it is."""
+    """Return the first excuse that a leak or suspect has, or else its best evidence."""
     if lock.is_presumed_leader:
         return Situation.PRESUMED_LEADER
     if lock.lock.seniority is Seniority.LATER:
         return Situation.MAY_BE_WAITING
-    if verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None:
-        return Situation.BEFORE_LIMIT
     finding = Finding(verdict, lock)
-    is_doubtful = verdict.confidence is Confidence.POSSIBLE or lock.may_be_leader
-    if is_doubtful and not (lock.has_own_proof or names_leaking_line(finding)):
-        return Situation.POSSIBLE_LEAK
-    return Situation.POSSIBLE_LEAK if is_unproven(finding) else Situation.KNOWN_LEAK
-
-
-class LeakSign(enum.Enum):
-    """
-    The evidence that a hold has leaked, strongest first.
-
-    Waiters are no such evidence: they show urgency, and queue behind a healthy job too.
-    """
-
-    OVER_LIMIT = enum.auto()
-    RETURNED = enum.auto()
-    """A stack shows that the function that acquired the lock has returned without releasing it."""
-    OPEN_SESSIONS = enum.auto()
-    FAR_LONGER = enum.auto()
-    """Weak evidence: a healthy /jobs/backup is also held far longer than /jobs/poll."""
-    CODE = enum.auto()
-    """Weak evidence: a function that leaks on one path also acquires the locks of healthy jobs."""
-
-
-PROOFS = {
-    LeakSign.OVER_LIMIT: "over the limit",
-    LeakSign.RETURNED: "with a leak in the code",
-    LeakSign.OPEN_SESSIONS: "whose waiters leak sessions",
-}
-"""The evidence that justifies `revoke` without a condition. Each text completes "Free those"."""
-
-
-def find_leak_sign(finding: Finding) -> LeakSign | None:
-    """Return the best evidence that a hold has leaked, ignoring any excuse that it has."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None:
-        return None
+    if verdict.kind is VerdictKind.LEAKED_LOCK:
+        may_lead = lock.may_be_leader and not (lock.has_own_proof or names_leaking_line(finding))
+        return Situation.OVER_LIMIT_OR_LEADER if may_lead else Situation.OVER_LIMIT
+    if lock.max_hold_s is not None:
+        return Situation.BEFORE_LIMIT
     code, running = find_code_answer(finding), first_evidence([verdict], StillRunning)
-    is_busy = running is not None and not running.parked_in  # so it may just be slow
-    is_unusual = lock.is_much_longer or isinstance(verdict.reason, FarBeyondPast)
-    signs = {
-        LeakSign.OVER_LIMIT: verdict.kind is VerdictKind.LEAKED_LOCK,
-        LeakSign.RETURNED: isinstance(code, LeakingCode) and code.rules_out_normal_use,
-        LeakSign.OPEN_SESSIONS: lock.leaks_sessions and not is_busy,
-        LeakSign.FAR_LONGER: is_unusual and not is_busy,
-        LeakSign.CODE: names_leaking_line(finding),
-    }
-    return next((sign for sign, applies in signs.items() if applies), None)
-
-
-def is_unproven(finding: Finding) -> bool:
-    """Return whether a hold is suspect or blocking, and only the user can tell if it has leaked."""
-    is_suspected = underlying_leak(finding).verdict.kind is VerdictKind.SUSPECTED_LEAK
-    return is_suspected and find_leak_sign(finding) not in PROOFS
-
-
-def has_waited(finding: Finding) -> bool:
-    """Return whether a hold may be long only because its session has waited for another lock."""
-    return finding.lock is not None and finding.lock.has_waited
+    if isinstance(code, LeakingCode) and code.rules_out_normal_use:
+        return Situation.RETURNED
+    # A holder that is still running may just be slow.
+    if lock.leaks_sessions and (running is None or running.parked_in):
+        return Situation.OPEN_SESSIONS
+    return Situation.DROPPED if lock.session_state is SessionState.DROPPED else Situation.LONG_HOLD

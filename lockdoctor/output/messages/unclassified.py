@@ -18,7 +18,8 @@ from lockdoctor.core.report.unknown_keys import (
     list_ancestors,
     pick_key_to_declare,
 )
-from lockdoctor.output.messages.steps import Step, unknown_key_step
+from lockdoctor.output.messages.finding_steps import unknown_key_step
+from lockdoctor.output.messages.steps import Step
 
 MAX_KEYS = 6
 """

@@ -1,8 +1,7 @@
 """The labeled blocks under a table: messages, fields and next steps."""
 
 import textwrap
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import zip_longest
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 from rich.cells import cell_len, set_cell_size
@@ -11,7 +10,6 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
-from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
     MAX_SCAN_PLACES,
@@ -22,24 +20,23 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import CODE, count_places, format_place
-from lockdoctor.output.messages.sessions import SessionRow
-from lockdoctor.output.messages.steps import Step
+from lockdoctor.output.messages.steps import Purpose, Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
-from lockdoctor.output.terminal.layout import NoWrapText
+from lockdoctor.output.terminal.layout import NoWrapText, wrap_shell_command
 from lockdoctor.output.terminal.table import (
     GUTTER,
     TONE_STYLES,
-    Column,
-    PlainTable,
-    shorten_lease,
-    total_width,
 )
 
 INDENT = "  "
 MIN_TEXT_WIDTH = 20
 MIN_FACT_WIDTH = 40
 """If a place leaves less room, its fact goes on the next line."""
+MIN_COMMAND_WIDTH = 50
+"""If the labels leave a longer command less room, each command goes under its label."""
+STACKED_INDENT = len("  1    ")
+COMMAND_STYLE = "bold cyan"
 LINE_LABEL_WIDTH = len("  Holder:  ")
 
 
@@ -142,65 +139,16 @@ class PlaceList(Struct, frozen=True):
             yield "", text
 
 
-class _Groups(Struct, frozen=True):
-    """Lists of locks after aligned labels, or under their labels if a name would not fit."""
-
-    groups: Sequence[HolderLine]
-
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[LabeledText]:
-        width = max(cell_len(f"{INDENT}{group.label}:") for group in self.groups) + GUTTER
-        longest = max(cell_len(word) for group in self.groups for word in group.text.split())
-        for group in self.groups:
-            if width + max(longest, MIN_TEXT_WIDTH) <= options.max_width:
-                yield LabeledText(set_cell_size(f"{INDENT}{group.label}:", width), group.text)
-            else:
-                yield LabeledText(INDENT, f"{group.label}:")
-                yield LabeledText(INDENT * 2, group.text)
-
-
-class SessionTable(Struct, frozen=True):
-    """What each session holds and queues for. No name is ever cut."""
-
-    rows: Sequence[SessionRow]
-    pids: Mapping[LeaseId, int]
-
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Text]:
-        width = options.max_width - len(INDENT)
-        columns = self._build_columns(is_narrow=False)
-        if total_width(columns) > width:
-            columns = self._build_columns(is_narrow=True)
-        for line in PlainTable(columns).lines(total_width(columns)):
-            line.rstrip()
-            yield Text.assemble(INDENT, line, overflow="fold")
-
-    def _build_columns(self, *, is_narrow: bool) -> list[Column]:
-        """Return the columns that have a cell. If `is_narrow`, the waits go under the holds."""
-        lines: list[tuple[str, ...]] = []
-        has_pids = any(row.lease_id in self.pids for row in self.rows)
-        for row in self.rows:
-            lease_id, holds, waits = row.lease_id, row.holds, row.queues_for
-            pid = str(self.pids.get(lease_id, "?")) if has_pids else ""
-            lists = (
-                ([*holds, *map("queues for {}".format, waits)], ()) if is_narrow else (holds, waits)
-            )
-            lines += zip_longest([shorten_lease(hex_id(lease_id))], [pid], *lists, fillvalue="")
-        headings = ("SESSION", "PID", "HOLDS", "QUEUES FOR")
-        columns = map(Column, headings, zip(*lines, strict=True), strict=False)
-        return [column for column in columns if any(column.cells)]
-
-
 def message_parts(
-    messages: Iterable[Message], limit: PlaceLimit | None = None
+    messages: Iterable[Message], limit: PlaceLimit | None = None, min_width: int = 0
 ) -> Iterator[RenderableType]:
     """Yield the messages with their colored labels aligned."""
     messages = list(messages)
     if messages:
         yield Text("")
-    width = max((len(message.label) for message in messages), default=0) + GUTTER
+    width = max([min_width, *(len(message.label) + GUTTER for message in messages)])
     for message in messages:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
-        if message.groups:
-            yield _Groups(message.groups)
         yield from render_aligned(message.lines, limit)
         if message.lines and message is not messages[-1]:
             yield Text("")
@@ -233,27 +181,15 @@ class StepList(Struct, frozen=True):
     """A renderable list of next steps. Commands are never wrapped, so that they can be pasted."""
 
     steps: Sequence[Step]
-    is_compact: bool = False
-    """Whether a long label may stay out of line, so that the other commands fit on their lines."""
-
-    def _choose_column(self, steps: Sequence[Step], width: int) -> int:
-        """Return the column in which the commands of these steps begin."""
-        if not self.is_compact:
-            return max(map(_measure_label, steps), default=0)
-        # A step that is too long anyway is stacked, and has no say.
-        fitting = [step for step in steps if _measure_label(step) + _measure(step) <= width]
-        room = width - max(map(_measure, fitting), default=0)
-        return max((start for start in map(_measure_label, fitting) if start <= room), default=0)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         if not self.steps:
             return
         yield Segment.line()
-        column = self._choose_column(self.steps, options.max_width)
+        label_width = max(map(_measure_label, self.steps))
+        text_width = options.max_width - label_width
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
-            label_width = max(column, _measure_label(step))
-            text_width = options.max_width - label_width
             if step.text:
                 paragraph = LabeledText(label.ljust(label_width), step.text)
                 # On a narrow terminal, give up the alignment to leave more room for the text.
@@ -262,10 +198,7 @@ class StepList(Struct, frozen=True):
                 yield from paragraph.__rich_console__(console, options)
             elif _measure(step) <= text_width:
                 yield Segment(f"{set_cell_size(label, label_width)}{_join_note(step)}\n")
-            elif (
-                not self.is_compact
-                and max(cell_len(step.command), cell_len(f"({step.note})")) <= text_width
-            ):
+            elif max(cell_len(step.command), cell_len(f"({step.note})")) <= text_width:
                 yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
                 yield Segment(f"{' ' * label_width}({step.note})\n")
             else:
@@ -289,6 +222,31 @@ def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> It
     label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
     yield from LabeledText(INDENT, label).__rich_console__(console, options)
     yield Segment(f"{INDENT * 2}{step.command}\n")
+
+
+class NumberedSteps(Struct, frozen=True):
+    """The steps of a report with several findings. A long command is broken with backslashes."""
+
+    steps: Sequence[Step]
+
+    def __rich_console__(self, _: Console, options: ConsoleOptions) -> Iterator[Text]:
+        labels, number = [], 0
+        for step in self.steps:
+            is_extra = step.purpose is Purpose.DUMP and number > 0  # it is part of the first step
+            number += not is_extra
+            note = f" ({step.note})" if step.note else ""
+            labels.append(f"{INDENT}{' ' if is_extra else number}  {step.label}{note}")
+        column = max(map(cell_len, labels), default=0) + GUTTER
+        longest = max((cell_len(step.command) for step in self.steps), default=0)
+        is_stacked = options.max_width - column < min(longest, MIN_COMMAND_WIDTH)
+        if labels:
+            yield Text("\nNext", "bold")
+        for label, step in zip(labels, self.steps, strict=True):
+            yield from [Text(label)] if is_stacked else ()
+            head = " " * STACKED_INDENT if is_stacked else set_cell_size(label, column)
+            width, indent = options.max_width, STACKED_INDENT + len(INDENT)
+            lines = wrap_shell_command(step.command, width, cell_len(head), indent)
+            yield NoWrapText.assemble(head, ("\n".join(lines), COMMAND_STYLE))
 
 
 def unclassified_parts(

@@ -90,8 +90,7 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
     )
     if omitted := len(rows) - len(shown):
         yield Text(and_more(omitted, "more row", ALL_FLAG_HINT))
-    # Without findings, the OK message already includes this caveat.
-    if has_leaders and report.findings:
+    if has_leaders:
         yield Text(LEADER_CAVEAT, style="dim")
 
 
@@ -107,7 +106,6 @@ def render_affected_products(report: Report) -> Iterator[RenderableType]:
     )
     if affected:
         yield from render_map(replace(report, instances=affected))
-        yield Text("")
 
 
 def render_changes(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:

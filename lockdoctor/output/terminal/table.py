@@ -19,7 +19,6 @@ from lockdoctor.output.rows import (
     LeaseRow,
     LockRow,
     common_start,
-    list_usual_cells,
     ttl_text,
 )
 from lockdoctor.output.status import Tone
@@ -55,19 +54,8 @@ _LAYOUTS = (
 
 _SNAPSHOT_LAYOUTS = (("LEASE", "TTL"), ("LEASE",))
 
-_FINDING_LAYOUTS = (
-    *_LAYOUTS[:1],
-    *_LAYOUTS[2:4],
-    ("TTL", "TTL HISTORY"),
-    ("TTL", "HISTORY"),
-    ("HISTORY",),
-)
-"""The layouts for several findings. They drop LEASE, rather than show a part of the ID."""
 
-_PID_LAYOUTS = (*_FINDING_LAYOUTS[:2], ("TTL", "TTL HISTORY"), ("TTL HISTORY",), ("HISTORY",))
-"""The layouts beside a PID column. They drop TTL, rather than shorten its history."""
-
-_PLACED = {"LOCK", "STATUS", "HELD", "USUAL", "WAITERS", "PID"}.union(*_LAYOUTS)
+_PLACED = {"LOCK", "STATUS", "HELD", "WAITERS"}.union(*_LAYOUTS)
 """The columns with a fixed position. Any other, such as HOLDER, is appended if there is room."""
 
 _RESERVED_WIDTHS = {"STATUS": 8, "LEASE": 16, "TTL": 6, "HELD": 4, "WAITERS": 14}
@@ -139,11 +127,8 @@ def _pad_whole_names(columns: Sequence[Column], width: int) -> Iterator[list[tup
     room = width - total_width(others) - GUTTER
     cells = [name if _display_width(name) <= room else "" for name in names.cells]
     lines = _pad_cells([names._replace(cells=cells), *others])
-    yield next(lines)
-    for name, cell, line in zip(names.cells, cells, lines, strict=True):
-        if name != cell:
-            yield [(name, "")]
-        yield line
+    for name, cell, line in zip(["", *names.cells], ["", *cells], lines, strict=True):
+        yield line if name == cell else [(f"{name}\n", ""), *line]
 
 
 def _pad_cells(columns: Sequence[Column]) -> Iterator[list[tuple[str, str]]]:
@@ -248,30 +233,6 @@ class LockTable(NamedTable, frozen=True):
         return layout, _select(columns, layout)
 
 
-class FindingTable(LockTable, frozen=True):
-    """The final table of several findings. It cuts neither a name nor a lease ID."""
-
-    def drops_usual(self, options: ConsoleOptions) -> bool:
-        """Return whether the USUAL column is left out for lack of room."""
-        shown = {column.title for column in self._fit_columns(options.max_width)}
-        return "USUAL" not in shown and any(column.title == "USUAL" for column in self.columns)
-
-    def _fit_columns(self, width: int) -> list[Column]:
-        _, columns = self._compact(width)
-        columns["LEASE"] = next(column for column in self.columns if column.title == "LEASE")
-        for layout in self.layouts:
-            shown = _select(columns, layout)
-            if total_width(shown) <= width:
-                return _add_optional(shown, columns, width)
-        for title in ("USUAL", *layout, "HELD"):  # on a terminal too narrow even without the names
-            if total_width([Column("LOCK", ()), *shown[1:]]) > width:
-                shown = [column for column in shown if column.title != title]
-        return shown
-
-    def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
-        return total_width(_select(columns, self.layouts[-1])) <= width
-
-
 def _add_optional(shown: list[Column], columns: Mapping[str, Column], width: int) -> list[Column]:
     """Append the optional columns that fit. At the end, they shift no others when they appear."""
     for title, column in columns.items():
@@ -281,7 +242,7 @@ def _add_optional(shown: list[Column], columns: Mapping[str, Column], width: int
 
 
 def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column]:
-    titles = "LOCK", "STATUS", *layout, "HELD", "USUAL", "WAITERS", "PID"
+    titles = "LOCK", "STATUS", *layout, "HELD", "WAITERS"
     return [columns[title] for title in titles if title in columns]
 
 
@@ -316,8 +277,6 @@ def lock_table(
     is_snapshot: bool = False,
     is_folded: bool = False,
     may_have_caption: bool = True,
-    compares_findings: bool = False,
-    pids: Sequence[str] = (),
 ) -> LockTable:
     """
     Return the table of locks.
@@ -326,10 +285,8 @@ def lock_table(
         is_snapshot: Each lease was sampled once, so there is no TTL history to make room for.
         is_folded: There are more locks than rows, so the names vary from frame to frame.
         may_have_caption: A directory that all rows share may be named in a line above the table.
-        compares_findings: The table is the final one of a report with several findings.
-        pids: The cells of such a table's PID column.
     """
-    statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
+    statuses = [row.status_text for row in rows]
     history = history_column(rows)
     holders = Column(
         "HOLDER", [shorten_middle(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows]
@@ -355,16 +312,6 @@ def lock_table(
     # name.
     stems = [row.name if row.stem is None else f"{row.stem}*" for row in rows]
     directories = list_shared_directories(stems) if rows and may_have_caption else ()
-    if compares_findings:  # it is drawn only once, so the columns need no reserved widths
-        if usual := list_usual_cells(rows):
-            columns.append(Column("USUAL", usual))
-        layouts: Sequence[tuple[str, ...]] = _FINDING_LAYOUTS
-        if pids:
-            columns.append(Column("PID", pids))
-            layouts = _PID_LAYOUTS
-        if is_snapshot:
-            layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ())
-        return FindingTable(columns, keeps_names=True, layouts=layouts, directories=directories)
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
     reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
     return LockTable(

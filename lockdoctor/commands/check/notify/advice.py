@@ -1,6 +1,5 @@
 """Build the lines under a finding in a message: the holder, the code, the fix and next steps."""
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
@@ -11,8 +10,8 @@ from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import (
     SESSIONS_SUBJECT,
     UNKNOWN_KEYS_SUBJECT,
+    Alert,
     Change,
-    Event,
     Message,
 )
 from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
@@ -23,20 +22,12 @@ from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.finding_steps import ask_about_each, healthy_step, unknown_key_step
 from lockdoctor.output.messages.findings import MAX_LISTED, join_names
 from lockdoctor.output.messages.holder import is_holder_known
-from lockdoctor.output.messages.situations import (
-    RELEASABLE,
-    Situation,
-)
-from lockdoctor.output.messages.steps import (
-    INSPECT,
-    Step,
-    find_process,
-    healthy_step,
-    rescan_command,
-    unknown_key_step,
-)
+from lockdoctor.output.messages.search_steps import find_process
+from lockdoctor.output.messages.situations import PROVEN, RELEASABLE, Situation
+from lockdoctor.output.messages.steps import INSPECT, Step, is_short, rescan_command
 from lockdoctor.output.messages.suggested_commands import scan_command, show_command
 lazy from lockdoctor.remediation.cautions import TWO_HOLDERS
 lazy from lockdoctor.remediation.messages import describe_action_result  # only with --treat
@@ -54,33 +45,6 @@ def find_block(change: Change, message: Message) -> Block | None:
     """Return the details of a changed finding; None if the current check has no verdict for it."""
     finding = change.notification.finding
     return Block(finding, message.check.report) if finding and message.check else None
-
-
-def assign_cycles(message: Message) -> dict[str, Change | None]:
-    """
-    Say whose advice to print under each finding of a cycle that the message describes, by subject.
-
-    The cycle's advice has a step for each of its locks. It goes under the first of those findings,
-    and the others get none, so that the message gives each step once.
-    """
-    leads = [alert.lead for alert in message.alerts]
-    news = (it for alert in message.alerts for it in alert.changes[1:MAX_NAMED_LOCKS])
-    by_cycle: dict[bytes, list[Change]] = defaultdict(list)
-    for change in (*leads, *(it for it in news if it.event is not Event.STILL_OPEN)):
-        if (finding := change.notification.finding) and finding.cycle:
-            by_cycle[finding.cycle.first_lock].append(change)
-    everything = (it for alert in (*message.alerts, *message.still_open) for it in alert.changes)
-    wholes = {
-        finding.cycle.first_lock: change
-        for change in everything
-        if (finding := change.notification.finding) and finding.cycle and finding.is_cycle
-    }
-    assigned: dict[str, Change | None] = {}
-    for cycle, changes in by_cycle.items():
-        if changes[1:] and cycle in wholes:
-            assigned |= dict.fromkeys(change.notification.subject for change in changes)
-            assigned[changes[0].notification.subject] = wholes[cycle]
-    return assigned
 
 
 def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> list[str]:
@@ -109,9 +73,6 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
-    # The steps of a large cycle would not fit, and only some of them would look like our choice.
-    if is_brief and block.members[MAX_NAMED_LOCKS:]:
-        return [format_step(Step("Get a step for each lock", rescan_command(block.report)))]
     steps = _list_steps(block, check)
     if is_brief:
         is_sessions = block.situation is Situation.SESSION_LEAK  # finding the process is its cure
@@ -121,13 +82,33 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
     record = block.finding.lock.record if block.finding.lock else None
     is_one_fault = record is not None and record.were_reported_together(message.at)
-    may_be_job = block.situation is not Situation.KNOWN_LEAK and not notification.is_outlier
+    may_be_job = block.situation not in PROVEN and not notification.is_outlier
     was_freed = bool(list_force_released(block.finding, message.at))
     if init and init in steps and is_recurring and may_be_job and not (is_one_fault or was_freed):
         steps.remove(init)
         lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
     lines += block_lines(block, steps)
     return [*lines, *login_lines(block), *_describe_write_access(steps, check.report)]
+
+
+def list_facts(change: Change, message: Message) -> list[str]:
+    """Return the lines under one of an alert's other findings: its holder and code, but no step."""
+    block = find_block(change, message)
+    if block is None or message.check is None:
+        return list_advice(change, message, is_brief=True)
+    return [*block_lines(block, ()), *_describe_treatment(block, message.check)]
+
+
+def list_family_steps(alert: Alert, report: Report) -> list[str]:
+    """Return the steps for all the locks of an alert; none if it has only one."""
+    findings = filter(None, (change.notification.finding for change in alert.changes))
+    locks = {id(finding.lock): finding.lock for finding in findings if finding.lock}.values()
+    if len(locks) <= 1 and not alert.changes[MAX_NAMED_LOCKS:]:
+        return []
+    # The steps above are only for the worst lock, which may be a healthy job beside the leak.
+    free = ask_about_each(locks, report, sorted({lock.prefix for lock in locks}))
+    steps = Step("List them", rescan_command(report)), free
+    return [format_step(step) for step in steps if step and is_short(step)]
 
 
 def _keep_through_revokes(steps: Sequence[Step]) -> Sequence[Step]:

@@ -1,12 +1,12 @@
 """Lay out a mail or chat message: changes first, and each alert with its own next steps."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.check.notify.advice import assign_cycles, list_advice
+from lockdoctor.commands.check.notify.advice import list_advice, list_facts, list_family_steps
 from lockdoctor.commands.check.notify.chat_text import code_block, defuse, is_harmless
 from lockdoctor.commands.check.notify.model import Alert, Change, Event, Message
 from lockdoctor.commands.check.notify.paragraphs import (
@@ -20,7 +20,6 @@ from lockdoctor.commands.check.notify.paragraphs import (
 from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
 from lockdoctor.core.formatting import and_more, count, safe
 from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.output.messages.steps import rescan_command
 from lockdoctor.runtime.program import PROGRAM
 lazy from lockdoctor.remediation.messages import describe_unattended  # only with --treat
 
@@ -121,9 +120,8 @@ def _fit(
     def fits(blocks: Sequence[str], included_count: int) -> bool:
         return len(build(blocks, included_count)) <= max_chars
 
-    cycles = assign_cycles(message)
     lines = write_paragraph(first, message).lines
-    details, own_command = _list_details(first, message, cycles, is_chat=is_chat)
+    details, own_command = _list_details(first, message, is_chat=is_chat)
     choices: Sequence[list[str]] = (
         [*lines, *details],
         [*lines[:1], *own_command],
@@ -145,7 +143,7 @@ def _fit(
         included += 1
     with_commands, in_full = [], []
     for index, alert in enumerate(others[:included], start):
-        details, own_command = _list_details(alert, message, cycles, is_chat=is_chat)
+        details, own_command = _list_details(alert, message, is_chat=is_chat)
         label, headline, lines, _ = write_paragraph(alert, message)
         with_commands.append((index, [blocks[index], *own_command]))
         in_full.append((index, [f"\n{label}: {headline}", *lines, *details]))
@@ -189,39 +187,32 @@ def _describe_still_open(message: Message) -> Iterator[str]:
         yield and_more(len(alerts) - MAX_STILL_OPEN, "more open incident")
 
 
-def _list_details(
-    alert: Alert, message: Message, cycles: Mapping[str, Change | None], *, is_chat: bool
-) -> tuple[list[str], list[str]]:
+def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
     """
     Return the lines to print under an open alert, in a full and a short version.
 
     The full version has the advice and the other locks of the family. The short version has only
-    the steps that inspect and free the lock. In a mail, both list the new locks that they do not
+    the steps that inspect and free the locks. In a mail, both list the new locks that they do not
     describe. A chat message has no room for that.
-
-    Args:
-        cycles: The result of `assign_cycles`, which reads the whole message.
     """
     if message.check is None or alert.event.is_end:
         return [], []
 
-    def advise(change: Change, *, is_brief: bool = True) -> list[str]:
-        subject = cycles.get(change.notification.subject, change)
-        lines = list_advice(subject, message, is_brief=is_brief) if subject else []
-        return list(filter(is_harmless, lines)) if is_chat else lines
+    def screen(lines: Iterable[str]) -> list[str]:
+        return [line for line in lines if not is_chat or is_harmless(line)]
 
-    lines = (*_explain_untreated(alert.lead, message), *advise(alert.lead, is_brief=False))
-    details = [f"  {line}" for line in lines]
-    details += describe_family(alert, advise)
-    short = [f"  {line}" for line in advise(alert.lead)]
-    list_them = f"  List them: {rescan_command(message.check.report)}"
+    def indent(lines: Iterable[str]) -> list[str]:
+        return [f"  {line}" for line in screen(lines)]
+
+    lead, for_all = alert.lead, indent(list_family_steps(alert, message.check.report))
+    details = [f"  {line}" for line in _explain_untreated(lead, message)]
+    details += indent(list_advice(lead, message))
+    details += describe_family(alert, lambda change: screen(list_facts(change, message)))
+    short = indent(list_advice(lead, message, is_brief=True))
     if not is_chat:
         details += name_new_locks(alert.changes[MAX_NAMED_LOCKS:])
-        # The steps are only for the worst lock, which may be a healthy job beside the leak.
-        short += [*name_new_locks(alert.changes[1:]), list_them] if alert.changes[1:] else []
-    if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
-        details.append(list_them)
-    return [*details, *describe_incident(alert)], short
+        short += name_new_locks(alert.changes[1:])
+    return [*details, *for_all, *describe_incident(alert)], [*short, *for_all]
 
 
 def _explain_untreated(change: Change, message: Message) -> Iterator[str]:

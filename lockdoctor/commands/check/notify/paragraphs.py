@@ -146,7 +146,7 @@ def _write_open(alert: Alert, message: Message) -> Paragraph:
 
 
 def _describe_waits(change: Change) -> str:
-    """Say what the holder has waited for. Even a brief entry needs that beside its `revoke`."""
+    """Say what the holder has waited for. It may only be stuck behind that lock."""
     finding = change.notification.finding
     return " ".join(describe_waits(finding.lock)) if finding and finding.lock else ""
 

@@ -1,0 +1,60 @@
+"""The first lines of a report that found nothing wrong."""
+
+from collections.abc import Iterator
+
+from lockdoctor.core.evidence.holds import ReleasedAfter
+from lockdoctor.core.formatting import count, duration, format_hold_time
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import LockReport, count_covered_locks
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.findings import MAX_NAMED, brief_title, join_names, join_words
+from lockdoctor.output.messages.holder import has_dropped_sessions
+from lockdoctor.output.messages.reasons import RESTART_LOOKS_THE_SAME, explain_verdict
+from lockdoctor.output.messages.summary import is_complete, list_declared_jobs, without_races
+from lockdoctor.output.rows import count_kinds, list_kind_counts
+
+
+def state_all_clear(report: Report) -> str:
+    """Say what was found to be fine; "" if nothing was, or if anything is wrong or went unread."""
+    if report.findings or report.cluster.alarms or not is_complete(report):
+        return ""
+    if has_dropped_sessions(report):  # no finding, but a step ends them
+        return ""
+    jobs = set(map(id, list_declared_jobs(report)))
+    others = count_covered_locks(
+        lock
+        for lock in without_races(report.recognized_groups, report)
+        if lock.verdict.kind is not VerdictKind.HEALTHY and id(lock) not in jobs
+    )
+    others += sum(it.lock_count for it in report.cached if it.verdict is not VerdictKind.HEALTHY)
+    if others == report.lock_count:
+        return ""
+    scanned = join_words(list_kind_counts(count_kinds(report)))
+    return f"No problems in {scanned}{f', apart from {others:,} noted below' if others else ''}."
+
+
+def qualify_all_clear(report: Report) -> Iterator[str]:
+    """Yield why the only lock is healthy, or else the weakest reason that any of several has."""
+    locks = report.recognized_groups  # empty if the verdicts were cached
+    if report.lock_count == 1 and locks and locks[0].verdict.kind is VerdictKind.HEALTHY:
+        text = explain_verdict(locks[0].verdict, locks[0], report)
+        yield f"{text[0].upper()}{text[1:]}."
+    elif usual := [lock for lock in locks if isinstance(lock.verdict.reason, ReleasedAfter)]:
+        holds = count(count_covered_locks(usual), "hold is", "holds are")
+        yield f"{holds} no longer than previous ones. {RESTART_LOOKS_THE_SAME}."
+
+
+def describe_declared_jobs(report: Report) -> str:
+    """Name the running jobs, whose rows would otherwise look like findings; "" without any."""
+    jobs = list_declared_jobs(report)
+    if not jobs:
+        return ""
+    total = count_covered_locks(jobs)
+    names = list(map(_describe_job, jobs[:MAX_NAMED]))
+    listed = join_words(names) if total == len(names) else join_names(names, total)
+    return f"{count(total, 'declared job is', 'declared jobs are')} running: {listed}."
+
+
+def _describe_job(lock: LockReport) -> str:
+    held = format_hold_time(lock.held_s) if lock.held_s >= 1 else "an unknown part"
+    return f"{brief_title(lock)} ({held} of {duration(lock.max_hold_s or 0.0)})"

@@ -1,0 +1,111 @@
+"""The remarks under a group's rows: the facts that no column shows, but that change what to do."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.holds import UsualLength
+from lockdoctor.core.evidence.queue import Blocks
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
+from lockdoctor.core.formatting import display_name
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages import findings as wording
+from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.findings import name_some, underlying_leak
+from lockdoctor.output.messages.groups import TEXTS, Group, explain_own_hold
+from lockdoctor.output.messages.situations import Situation
+from lockdoctor.output.rows import last_segments
+
+_SAID_ELSEWHERE = frozenset(
+    {
+        # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
+        wording.NAME_ONLY,
+        wording.SHORT_HOLDS_ONLY,
+        wording.IN_CYCLE,
+        wording.LEADER_NAME,
+        wording.MAY_BE_WAITING,
+    }
+)
+
+
+class Remarks(Struct, frozen=True, dict=True):
+    """Words the remarks of one report, in which a lock with a row goes by a short name."""
+
+    report: Report
+
+    @cached_property
+    def _short_names(self) -> dict[bytes, str]:
+        names = {it.lock.name: display_name(it.lock.name) for it in self.report.flagged_locks}
+        ends = Counter(map(last_segments, names.values()))
+        return {raw: end for raw, name in names.items() if ends[end := last_segments(name)] == 1}
+
+    def _name(self, *names: bytes) -> str:
+        return name_some(names, lambda name: self._short_names.get(name) or display_name(name))
+
+    @cached_property
+    def _by_session(self) -> dict[LeaseId, list[LockReport]]:
+        """The long-lived work of each session: its flagged locks, elections and declared jobs."""
+        by_session = defaultdict(list)
+        for lock in self.report.recognized_groups:
+            key = None if lock.is_released or lock.lock.foreign_holder else lock.lock.holder
+            is_lasting = lock.has_finding or lock.is_running_job or lock.lock.kind is Kind.ELECTION
+            if key and key.has_lease and is_lasting:
+                by_session[key.lease_id].append(lock)
+        return by_session
+
+    def describe(self, group: Group, shown: Sequence[LockReport]) -> Iterator[str]:
+        """Yield a group's remarks. Those on single locks are only for the ones that are `shown`."""
+        yield from self._describe_cycles(group)
+        by_text: dict[str, list[bytes]] = defaultdict(list)
+        for lock in shown:
+            block = Block.of_lock(lock, self.report)
+            yield from (line.text for line in block.also)
+            for text in self._list_facts(block, lock, group):
+                by_text[text].append(lock.lock.name)
+        yield from (f"{self._name(*names)}: {text}" for text, names in by_text.items())
+        yield from self._describe_sessions(group)
+
+    def _describe_cycles(self, group: Group) -> Iterator[str]:
+        """Name the locks of each cycle, unless the group is exactly that cycle."""
+        names = {lock.lock.name for lock in group.locks}
+        cycles = {it.cycle.first_lock: list(it.cycle.locks) for it in group.locks if it.cycle}
+        retries = (
+            self.report.session_waits.retry_cycles if group.situation is Situation.RETRIES else ()
+        )
+        for cycle in (*cycles.values(), *retries):
+            if names.intersection(cycle) and names != set(cycle):
+                yield f"{self._name(*cycle)} form a cycle."
+
+    def _list_facts(self, block: Block, lock: LockReport, group: Group) -> Iterator[str]:
+        if group.situation not in TEXTS:  # its sentence has the caveats
+            return
+        if text := explain_own_hold(lock) if lock.cycle else "":
+            yield text
+        verdict = underlying_leak(block.finding).verdict
+        omitted = set(_SAID_ELSEWHERE)
+        # The table shows these facts, and the waits within a cycle are its group's sentence.
+        in_row = ShortHolds, UsualLength, SlowExpiry, Blocks
+        omitted |= {fact.sentence() for fact in verdict.evidence if isinstance(fact, in_row)}
+        # On a shared session, a wait that timed out is usually an unrelated request's.
+        if group.situation is Situation.RETRIES or (lock.waits_for and lock.waits_for.is_attempt):
+            omitted.update(wording.describe_waits(lock))
+        yield from (text for text in wording.list_caveats(verdict, lock) if text not in omitted)
+
+    def _describe_sessions(self, group: Group) -> Iterator[str]:
+        """Say what else each session has, under the group of its worst lock."""
+        for lock in group.locks:
+            work = self._by_session.get(lock.lock.holder.lease_id, ()) if lock.lock.holder else ()
+            if len(work) < 2 or work[0] is not lock:  # noqa: PLR2004 - nothing else, or said above
+                continue
+            leads = [it.lock.name for it in work if it.lock.kind is Kind.ELECTION]
+            holds = [it.lock.name for it in work if it.lock.kind is not Kind.ELECTION]
+            also = f"also leads {self._name(*leads)}" if leads else ""
+            if holds[1:]:
+                yield f"{self._name(*holds)} share a session{f', which {also}' if also else ''}."
+            elif holds:
+                yield f"The session of {self._name(*holds)} {also}."

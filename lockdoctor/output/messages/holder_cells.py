@@ -1,0 +1,99 @@
+"""The HOLDER and LOG cells of a table, and the sentence on the processes that leak sessions."""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from lockdoctor.core.evidence.process_data import LogLocation, SessionState
+from lockdoctor.core.evidence.processes import KeptAliveFrom, WrittenFrom
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.candidates import list_candidates
+from lockdoctor.output.messages.clients import (
+    Client,
+    collect_evidence,
+    merge_clients,
+    shorten_name,
+)
+from lockdoctor.output.messages.findings import name_some
+from lockdoctor.output.messages.holder import (
+    has_searched,
+    list_leaking_clients,
+    name_seen_holder,
+    select_keyless,
+)
+from lockdoctor.output.rows import read_holder_name
+
+
+class HolderCell(NamedTuple):
+    """What a table says about a lock's holder. The texts are safe to print."""
+
+    name: str = ""
+    pid: str = ""
+    """The end of `name`, for a narrow table; empty if the process is not on this host."""
+    logs: Sequence[LogLocation] = ()
+    caution: str = ""
+    """A sentence that explains the cell, for under the table."""
+
+
+_CANDIDATE = '"?" marks a process that has the lease\'s ID. It may only be waiting for the lock.'
+
+_NOT_FOUND = HolderCell(
+    "not found",
+    caution="A holder that was not found may be on another host: `show LOCK` says more.",
+)
+
+
+def name_briefly(client: Client) -> str:
+    """Name a process in two words: `mixer 451`. An interpreter goes by what it runs."""
+    if client.local is None:
+        return client.program
+    return f"{shorten_name(client.local.script or client.program)} {client.local.pid}"
+
+
+def list_holder_cells(locks: Sequence[LockReport], report: Report) -> Iterator[HolderCell]:
+    """Yield the best that is known of each lock's holder."""
+    clients = list(merge_clients(report))
+    for lock in locks:
+        key = None if lock.is_released else lock.lock.holder
+        if key is None or not key.has_lease:
+            yield HolderCell()
+        elif client := next((it for it in clients if key.lease_id in it.leases), None):
+            yield _describe(client)
+        elif seen := report.seen_holders.get(key.lease_id):
+            yield HolderCell(name_seen_holder(seen))
+        elif address := _find_address(Finding(lock.verdict, lock)):
+            yield HolderCell(shorten_name(address))
+        elif candidates := list_candidates(report, [key.lease_id]):
+            cells = [_describe(Client.of(process), "?") for process in candidates]
+            names, pids = (", ".join(texts) for texts in list(zip(*cells, strict=True))[:2])
+            yield HolderCell(names, pids, [*cell.logs for cell in cells], _CANDIDATE)
+        elif claimed := read_holder_name(lock.lock):
+            yield HolderCell(shorten_name(claimed))
+        else:
+            yield _NOT_FOUND if has_searched(report) else HolderCell()
+
+
+def _describe(client: Client, mark: str = "") -> HolderCell:
+    if client.local is None:
+        return HolderCell(client.program)
+    return HolderCell(name_briefly(client) + mark, f"{client.local.pid}{mark}", client.local.logs)
+
+
+def _find_address(finding: Finding) -> str:
+    addresses = [fact.address for fact in collect_evidence(finding, KeptAliveFrom)]
+    addresses += (fact.address for fact in collect_evidence(finding, WrittenFrom))
+    return next(iter(addresses), "")
+
+
+def describe_leaking_processes(report: Report) -> str:
+    """Name the processes that leak sessions, with their numbers; "" if none is known."""
+    clients = list_leaking_clients(report)
+    dropped = select_keyless(report, SessionState.DROPPED)
+    has_dropped = bool(clients) and all(dropped & client.leases for client in clients)
+    counted = dropped if has_dropped else select_keyless(report, *SessionState)
+
+    def describe(client: Client) -> str:
+        return f"{name_briefly(client)} ({len(counted & client.leases):,})"
+
+    verb = "Dropped" if has_dropped else "Kept alive"
+    return f"{verb} by {name_some(clients, describe)}." if clients else ""

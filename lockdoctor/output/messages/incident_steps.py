@@ -1,0 +1,65 @@
+"""
+The steps of a report with several findings: look closer, free, end leaked sessions, declare.
+
+Each is one command for all the locks. None plans what to free, since `revoke` asks about each.
+"""
+
+from collections.abc import Sequence
+
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages import suggested_commands as commands
+from lockdoctor.output.messages.finding_steps import (
+    NEEDS_NO_SEARCH,
+    ask_about_each,
+    end_sessions,
+    is_offered,
+    trace_sessions,
+)
+from lockdoctor.output.messages.groups import Group, has_session_leak
+from lockdoctor.output.messages.holder import has_dropped_sessions
+from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
+from lockdoctor.output.messages.search_steps import look_closer
+from lockdoctor.output.messages.situations import PROVEN, RELEASABLE, Situation
+from lockdoctor.output.messages.steps import Purpose, Step, is_short, list_repeated_prefixes
+
+_MAY_BE_HEALTHY = (RELEASABLE - PROVEN) | {
+    Situation.CYCLE,
+    Situation.RETRIES,
+    Situation.PRESUMED_LEADER,
+}
+
+
+def list_incident_steps(groups: Sequence[Group], report: Report) -> list[Step]:
+    """Return up to four steps. The first may be followed by one for py-spy or jcmd."""
+    prefixes = list_repeated_prefixes(report)
+    leaks = has_session_leak(report) or may_be_leaked_sessions(report)
+    sessions = end_sessions(report) if leaks or has_dropped_sessions(report) else []
+    holds = [Finding(lock.verdict, lock) for lock in report.flagged_locks]
+    is_worth_it = any(group.situation not in NEEDS_NO_SEARCH for group in groups)
+    look = look_closer(holds, report) if is_worth_it else []
+    if leaks and not (look or sessions):
+        look = trace_sessions(report)
+    steps = [*look, ask_about_each(report.flagged_locks, report, prefixes), *sessions]
+    if any(_may_be_healthy(lock, group.situation) for group in groups for lock in group.locks):
+        command = commands.init_command(prefixes, report.user_flags.for_several_locks())
+        steps.append(Step("Declare healthy holds", command, "asks", purpose=Purpose.DECLARE))
+    return [step for step in steps if step and is_short(step)]
+
+
+def _may_be_healthy(lock: LockReport, situation: Situation) -> bool:
+    """Return whether a table of its own could show that a hold is a job or a leader."""
+    if lock.cycle and lock.cycle.is_within_own_limit:
+        return False
+    return situation in _MAY_BE_HEALTHY or (
+        situation is Situation.OVER_LIMIT and lock.has_shared_limit
+    )
+
+
+def point_to_show(group: Group, report: Report) -> Step | None:
+    """Return `show` for the group's first lock that no step frees, which says what to do."""
+    lock = next((lock for lock in group.locks if not is_offered(lock, report)), None)
+    if lock is None or group.situation is Situation.PRESUMED_LEADER:  # `init` is its step
+        return None
+    step = Step("What to do", commands.show_command(lock.lock, report.user_flags))
+    return step if is_short(step) else None
