@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from collections.abc import Set as AbstractSet
 from functools import partial
 from itertools import filterfalse
+from typing import BinaryIO
 
 from msgspec.structs import replace
 
@@ -165,7 +166,7 @@ class _HostSearch:
                 elif go_binary.read_word_size(binary) != WORD_BYTES:
                     yield _coverage_gap(part, "32-bit programs cannot be searched. Use --pprof")
                 else:
-                    yield from self._search_memory(process, leases, find_map_value_offset(binary))
+                    yield from self._search_memory(process, leases, binary)
         except OSError as error:
             if not is_identified and isinstance(error, FileNotFoundError | ProcessLookupError):
                 why = (
@@ -176,9 +177,10 @@ class _HostSearch:
                 yield _explain_error(part, error)
 
     def _search_memory(
-        self, process: LocalProcess, leases: Collection[LeaseId], value_offset: int
+        self, process: LocalProcess, leases: Collection[LeaseId], binary: BinaryIO
     ) -> Iterator[_Result]:
         """Yield the process with the leases in its memory, and a coverage gap if time ran out."""
+        value_offset = find_map_value_offset(binary)
         started_at = time.monotonic()
         until = min(self._until, started_at + PROCESS_TIMEOUT_S)
         with contextlib.closing(ProcessMemory(PROC / str(process.pid))) as memory:
@@ -186,8 +188,10 @@ class _HostSearch:
         self._map_entries[process.pid] = result.entries
         if result.leases or result.is_complete:
             # An etcd member has the same executable as the proxy, but keeps no lease alive.
-            is_proxy = bool(result.leases) and _has_function(process.pid, go_binary.GRPC_PROXY)
-            has_pprof = bool(result.leases) and _has_function(process.pid, go_binary.PPROF_HANDLER)
+            is_proxy = bool(result.leases) and go_binary.has_function(binary, go_binary.GRPC_PROXY)
+            has_pprof = bool(result.leases) and go_binary.has_function(
+                binary, go_binary.PPROF_HANDLER
+            )
             yield replace(
                 process,
                 is_go=True,
