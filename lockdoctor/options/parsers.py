@@ -22,7 +22,9 @@ def option_group[Group](group: type[Group]) -> type[Group]:
     Compiling those for every group would take 6% of a check's CPU time. So all groups share their
     methods, only mypy rejects an assignment, and the repr shows no value, which may be a secret.
     """
-    for name, method in {"__init__": _set_options, "__eq__": _has_same_options}.items():
+    # Groups compare by value, and a value may be a list, so they have no hash.
+    methods = {"__init__": _set_options, "__eq__": _has_same_options, "__hash__": None}
+    for name, method in methods.items():
         setattr(group, name, method)
     return dataclass(group, init=False, repr=False, eq=False)
 

@@ -43,6 +43,11 @@ def test_option_groups_are_equal_if_their_values_are() -> None:
     assert Order(dish="soup") != Order(dish="stew")
 
 
+def test_option_group_has_no_hash_that_could_differ_between_equal_groups() -> None:
+    with pytest.raises(TypeError, match="unhashable"):
+        hash(Order(dish="soup"))
+
+
 def test_option_group_rejects_a_missing_or_unknown_option() -> None:
     with pytest.raises(TypeError, match="needs a value for dish"):
         Order()
