@@ -1,38 +1,37 @@
 """The messages and the labeled lines of a scan's screen, as values."""
 
-from lockdoctor.output.messages.block import (
-    list_blocks,
-    unflagged_lines,
-)
-from lockdoctor.output.messages.several_findings import (
-    explain_findings,
-    has_traced_locks,
-    list_traced_locks,
-)
+from lockdoctor.output.messages.block import Block, list_blocks, merge_lines, unflagged_lines
+from lockdoctor.output.messages.groups import explain_group, group_locks
 from lockdoctor.output.messages.summary import (
+    Message,
     alarm_messages,
     block_messages,
+    brief_messages,
     remark_messages,
 )
+from lockdoctor.output.status import verdict_tone
 
 
 def report_messages(report):
+    """Yield the labeled paragraphs. With several findings, each group's sentence is one."""
     yield from alarm_messages(report)
-    if report.flagged_locks[1:]:
-        is_traced = has_traced_locks(report)
-        yield from explain_findings(
-            list_blocks(report), is_traced=is_traced, shows_all=False, shows_usual=False
-        )
-        yield from block_messages([it for it in list_blocks(report) if not it.finding.lock])
+    if is_several := bool(report.flagged_locks[1:]):
+        for group in group_locks(report):
+            verdict = group.verdict
+            yield Message(
+                verdict.severity.name, verdict_tone(verdict), explain_group(group, report)
+            )
+        yield from brief_messages(report)
     else:
         yield from block_messages(list_blocks(report))
-    yield from remark_messages(report)
+    yield from remark_messages(report, is_brief=is_several)
 
 
 def holder_lines(report):
-    is_traced = report.flagged_locks[1:] and has_traced_locks(report)
-    traced = list_traced_locks(report, shows_all=False) if is_traced else ()
-    lines = [line for _, details in traced for line in details]
+    """Return the Holder and Code lines. With several findings, `show LOCK` prints a lock's own."""
+    locks = report.flagged_locks if report.flagged_locks[1:] else ()
+    blocks = (Block.of_lock(lock, report) for lock in locks)
+    lines = merge_lines(((it, [*it.holder, *it.code]) for it in blocks), len(locks))
     lines += [line for message in report_messages(report) for line in message.lines]
     return [line for line in (*lines, *unflagged_lines(report)) if line.label != "Also"]
 
