@@ -54,8 +54,9 @@ class Incident:
 
 
 def revoke_steps(screen):
-    """Return the `revoke` commands on a screen."""
-    lines = (line.partition("lockdoctor revoke")[1:] for line in screen.splitlines())
+    """Return the `revoke` commands on a screen, each on one line."""
+    joined = re.sub(r"\\\n *", "", screen)
+    lines = (line.partition("lockdoctor revoke")[1:] for line in joined.splitlines())
     return [(start + rest).partition("   (")[0] for start, rest in lines if start]
 
 
