@@ -77,7 +77,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     # After a lock's steps, "Find the process" would mean the lock's holder.
     others = [
         step._replace(label="Trace the sessions") if step.label == FIND_PROCESS else step
-        for step in others
+        for step in dict.fromkeys(others)
         if not (step.command and step.command in known)
     ]
     return list(filter(is_short, (*steps, *others)))
