@@ -163,7 +163,7 @@ class CycleStory:
         return mails
 
     def _follow_steps(self, output: Output) -> None:
-        """Paste each `revoke`, and each one that it prints in turn, such as for the session."""
+        """Paste each `revoke`, and each one that it prints in turn. Scan again if it says so."""
         revokes = [step for step in output.steps if step[0] == "revoke"]
         if len(set(map(tuple, revokes))) < len(revokes):
             self.shift.report([(Violation.REPEATED_STEP, shlex.join(revokes[0]))])
@@ -173,8 +173,22 @@ class CycleStory:
             if is_job or not (named or step[1] == "--prefix"):
                 self.shift.report([(Violation.JOB_OFFERED, shlex.join(step))])
             stuck = [leak for leak in self._leaks if leak.is_stuck]
-            for further in self.shift.enter(self._site, step).steps:
+            revoked = self.shift.enter(self._site, step)
+            for further in revoked.steps:
                 if further[0] == "revoke" and "--force" not in further:
                     self.shift.enter(self._site, further)
             freed = sum(not leak.is_stuck for leak in stuck)
             self.shift.exercised["leaks freed by a printed step"] += freed
+            self._judge_questions(revoked)
+            if freed and revoked.says_to_scan_again:
+                (scan,) = (further for further in revoked.steps if further[0] == "scan")
+                self._follow_steps(self.shift.enter(self._site, scan))
+
+    def _judge_questions(self, revoked: Output) -> None:
+        """A prefix may ask about a declared job of unknown age, but only after every leak."""
+        names = re.findall(
+            r"^\[\d+/\d+] (?:Free|Revoke|Skipping) (/[^\s:]+)", revoked.text, re.MULTILINE
+        )
+        jobs = {job.lock for job in self._jobs if self._variant.has_limits}
+        if names != sorted(names, key=jobs.__contains__):
+            self.shift.report([(Violation.JOB_OFFERED, shlex.join(revoked.words))])

@@ -16,7 +16,8 @@ from tests.simulation.obedient.services import Service
 MAX_PROMPTS = 60
 
 _STEP = re.compile(
-    r"(?:^ *|: +`?)lockdoctor ((?:scan|show|list|revoke|init|check)\b.*?)(?=`|  | \(|$)",
+    r"(?:^ *|: +`?|^  \d  .*?  )"  # on its own line, after a label, or in a numbered step
+    r"lockdoctor ((?:scan|show|list|revoke|init|check)\b.*?)(?=`|  | \(|$)",
     re.MULTILINE,
 )
 _CRON_LINE = re.compile(r"\*/5 \* \* \* \* .*?lockdoctor (check.*)")
@@ -37,7 +38,7 @@ class Output(NamedTuple):
     @property
     def commands(self) -> list[list[str]]:
         """Return the printed commands."""
-        return list(map(shlex.split, _STEP.findall(self.text.replace("\\\n", ""))))
+        return list(map(shlex.split, _STEP.findall(re.sub(r" \\\n *", " ", self.text))))
 
     @property
     def steps(self) -> list[list[str]]:
@@ -64,6 +65,11 @@ class Output(NamedTuple):
     def warns_of_unchecked_lock(self) -> bool:
         """Return whether the text says that cron does not check a lock."""
         return bool(_UNCHECKED.search(self._prose))
+
+    @property
+    def says_to_scan_again(self) -> bool:
+        """Return whether `revoke` left a lock for after another scan."""
+        return "Scan again." in self._prose
 
     @property
     def grants(self) -> list[tuple[str, str]]:
