@@ -51,7 +51,7 @@ CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
 QUICK = f"--window 0 --no-history {LONG}"
 CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
 """The minutes at which cron runs each check."""
-ALL_SUSPECT = r"{0:,} leases may be orphaned"
+ALL_SUSPECT = r"{0:,} long holds"
 NOT_STOPPED = r"(?s)^(?!.*stopped by).* lookups={0};"
 LATER = Path(__file__).with_name("later.py")
 SERVED = Path(__file__).with_name("served.py")

@@ -18,6 +18,7 @@ from tests.e2e.real_clients import install
 from tests.e2e.real_clients.service import start_service
 from tests.e2e.real_clients.user import User
 from tests.e2e.verdict_table.launcher import Launcher, start_launcher
+from tests.e2e.verdict_table.printed import read_findings
 from tests.support.etcd.servers import EtcdServer
 from tests.support.paths import ROOT
 
@@ -48,8 +49,7 @@ class Scene:
             holders |= {prefix + name: pid for name in names}
         screen = self.user.run_on_terminal(self.user.new_home(), "scan", "--local").stdout
         for lock, pid in holders.items():
-            block = find_block(screen, lock)
-            named = list_pids(block, "Holder") + list_pids(block, "Candidates")
+            named = list(read_holder_cell(screen, lock))
             assert named == [pid], f"{lock} is held by {pid}, but the scan names {named}"
 
         for library in ("etcd3gw", "etcd3"):
@@ -71,10 +71,11 @@ class Scene:
         screen = self.user.run_on_terminal(home, "scan", "--local", "--all").stdout
         proven = set()
         for lock, pid in holders.items():
-            named = list_pids(find_block(screen, lock), "Holder")
+            cell = read_holder_cell(screen, lock)
+            named = [pid for pid, is_proven in cell.items() if is_proven]
             assert named in ([], [pid]), f"{lock} is held by {pid}, and not by {named}"
             proven.update(named)
-        candidates = set(list_pids(screen, "Candidates"))
+        candidates = {pid for lock in holders for pid in read_holder_cell(screen, lock)}
         assert {waiter, reader} <= candidates, "the look-alikes were not searched"
         check = "check", "/", "--max-hold=1s", "--changes"
         mail = self.user.run_on_terminal(home, *check).stdout
@@ -83,11 +84,12 @@ class Scene:
         assert mailed <= proven - {waiter, reader, child}, f"the mail names {mailed}"
 
 
-def find_block(screen: str, lock: str) -> str:
-    """Return the indented lines under a lock's name."""
-    block = re.search(rf"(?m)^{re.escape(lock)}\n((?:  .*\n)+)", screen)
-    assert block, f"{lock} has no block"
-    return block[1]
+def read_holder_cell(screen: str, lock: str) -> dict[int, bool]:
+    """Return the PIDs in a lock's row, and whether each is proven. A candidate has a "?"."""
+    row = read_findings(screen).get(lock)
+    assert row, f"{lock} has no row"
+    pids = re.findall(r"\b(\d+)(\??)(?:,|$)", row.get("HOLDER") or row.get("PID", ""))
+    return {int(pid): not mark for pid, mark in pids}
 
 
 def list_pids(screen: str, label: str) -> list[int]:

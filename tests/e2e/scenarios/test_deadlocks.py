@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.real_clients.account import Account
-from tests.e2e.verdict_table.printed import list_commands
+from tests.e2e.verdict_table.printed import find_asked_lock, list_commands
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
@@ -49,7 +49,7 @@ def evidence_of_kind(finding: dict[str, Any], kind: str) -> dict[str, Any]:
     return dict(match)
 
 
-def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
+def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_both(
     go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
     rings = {parties: lock_names(prefix + b"%d/" % parties, parties) for parties in (2, 3)}
@@ -59,10 +59,13 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
         user = Account(tmp_path, Path(sys.executable).parent, {}, as_user=())
         command = f"lockdoctor scan {prefix.decode()} --endpoints {etcd.endpoint}"
         screen = user.paste(command).stdout
-        profiles = (f"--pprof {locker.wait_for('pprof')[0]['address']}" for locker in two)
-        stacks = user.paste(f"{command} {' '.join(profiles)}").stdout
+        profiles = " ".join(f"--pprof {locker.wait_for('pprof')[0]['address']}" for locker in two)
+        stacks = user.paste(f"{command} {profiles}").stdout
+        show = f"lockdoctor show {rings[2][0].decode()} --endpoints {etcd.endpoint} {profiles}"
 
-        assert len(re.findall(r"Stack: +nest \(leaks.go:\d+\).*\n.* waits in Lock", stacks)) == 2
+        with_stack = re.findall(r"^(\S+) +deadlock .*\n  nest \(leaks.go:", stacks, re.MULTILINE)
+        assert sorted(with_stack) == [name.decode() for name in rings[2]]
+        assert re.search(r"Stack: +nest \(leaks.go:.*\n.* waits in Lock", user.paste(show).stdout)
         assert (result.status, result.findings) == (1, ["deadlock"] * 2 + ["suspected-leak"] * 5)
         assert result.verdicts == dict.fromkeys(rings[2] + rings[3], "deadlock")
         for finding in result.document["findings"][:2]:
@@ -77,9 +80,10 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
                 name = rings[parties][held.index(wait["behind"])].decode()
                 assert (wait["waits_for"], wait["is_holder"]) == (name, True)
 
-            chosen = rings[parties][0].decode()
-            (step,) = (line for line in list_commands(screen) if f"revoke {chosen} " in line)
-            user.paste(step, lambda _: "deadlock")
+        chosen = {ring[0].decode() for ring in rings.values()}
+        (step,) = (line for line in list_commands(screen) if line.startswith("lockdoctor revoke"))
+        user.paste(step, lambda asked: "deadlock" if find_asked_lock(asked) in chosen else "")
+        for lockers in (two, three):
             loser, *_, winner = lockers
             assert len(winner.wait_for("locked", 2)) == 2
             # Its wait ends once the lock that it waited for is free.

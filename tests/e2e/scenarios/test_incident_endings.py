@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.real_clients.account import Account
-from tests.e2e.verdict_table.printed import list_commands
+from tests.e2e.verdict_table.printed import find_asked_lock, list_commands, read_findings
 from tests.support.commands.incident import revoke_steps, unwrapped
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import build
@@ -160,11 +160,22 @@ def test_one_answer_ends_a_deadlock_of_retries_and_only_the_standbys_session(
         cluster.compact()
 
         scan = user.paste("lockdoctor scan /billing/").stdout
-        steps = {step.split()[2].removeprefix("/billing/"): step for step in revoke_steps(scan)}
-        assert "/billing/a and /billing/b: each session has queued" in unwrapped(scan)
-        assert steps.keys() == {winning, losing}
+        (step,) = revoke_steps(scan)
+        assert "The holders have queued for each other's locks" in unwrapped(scan)
+        assert read_findings(scan).keys() == {"/billing/a", "/billing/b"}
 
-        question = user.paste(steps[winning], lambda _: "").stdout
+        questions = {}
+
+        def skip(screen: str) -> str:
+            questions[find_asked_lock(screen).removeprefix("/billing/")] = screen
+            return ""
+
+        def end_loser(screen: str) -> str:
+            return "deadlock" if find_asked_lock(screen) == f"/billing/{losing}" else ""
+
+        user.paste(step, skip)
+        assert questions.keys() == {winning, losing}
+        question = questions[winning]
         assert "or type leak to delete only its key" in unwrapped(question)
         assert "Its session also leads" in unwrapped(question)
         assert cluster.read_leases() == {leader, standby}
@@ -172,9 +183,11 @@ def test_one_answer_ends_a_deadlock_of_retries_and_only_the_standbys_session(
             (step,) = (line for line in list_commands(question) if "--how revoke" in line)
             ended = user.paste(step, lambda _: f"/billing/{losing}")
         else:
-            ended = user.paste(steps[losing], lambda _: "deadlock")
+            ended = user.paste(step, end_loser)
 
-        assert (ended.code, ended.stdout.count("Press Enter")) == (0, 1)
+        # After the answer, the other side of the cycle is not asked about.
+        asked = 1 if follows_question else list(questions).index(losing) + 1
+        assert (ended.code, ended.stdout.count("Press Enter")) == (0, asked)
         service.wait_for(f"released {winning}")
         # Both locks are free now. If the standby still had its session, its next attempt would
         # succeed, and its job would run although the leader's job has used its lock.

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.real_clients.account import Account
-from tests.e2e.verdict_table.printed import list_commands
+from tests.e2e.verdict_table.printed import list_commands, read_findings
 from tests.support.etcd.servers import EtcdServer
 from tests.support.programs import installed
 
@@ -115,6 +115,16 @@ def find_step(screen: str, word: str) -> str:
     return step
 
 
+def read_logs(screen: str) -> dict[str, Path]:
+    """Return each lock's log. It is in the lock's row, or under the table if that is too wide."""
+    (directory,) = re.findall(r"Logs\sare\sin\s(\S+)\.\s", screen)
+    listed = dict(re.findall(r"(\d+) +(\S+\.log)", screen.partition("\nLogs  ")[2]))
+    return {
+        lock: Path(directory, row.get("LOG") or listed[row.get("PID") or row["HOLDER"].split()[-1]])
+        for lock, row in read_findings(screen).items()
+    }
+
+
 def test_user_frees_the_leaks_and_is_mailed_the_next_one_but_not_the_job(yard, account):
     logs = {lock: yard.start(lock, WORKS) for lock in (JOB, LEADER)}
     yard.start(JOB, WORKS)  # the waiter
@@ -123,8 +133,7 @@ def test_user_frees_the_leaks_and_is_mailed_the_next_one_but_not_the_job(yard, a
 
     scan = account.paste(f"lockdoctor scan {NORTH}").stdout
     local = account.paste(find_step(scan, "--local")).stdout
-    blocks = re.findall(r"^(/tracks/\S+).*\n(?:  .*\n)*?  Log: +(\S+)", local, re.MULTILINE)
-    shown = {lock: Path(log) for lock, log in blocks}
+    shown = read_logs(local)
     assert shown == logs
 
     answers = Answers({lock for lock, log in shown.items() if "working" not in log.read_text()})

@@ -7,13 +7,13 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
-from functools import partial
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.real_clients.account import Account
-from tests.e2e.verdict_table.printed import list_commands
+from tests.e2e.verdict_table.printed import find_asked_lock, list_commands, read_findings
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
 from tests.support.lock_clients import LockClientProcess
@@ -45,6 +45,25 @@ def read_holders(etcdctl: Path, endpoint: str, names: list[str]) -> dict[str, tu
 def confirm_leak(lock: str, screen: str) -> str:
     """Answer a prompt, which asks for the diagnosis if the lock is in a cycle."""
     return "leak" if "or type leak" in " ".join(screen.split()) else lock
+
+
+def free_leaks(user: Account, scan: str, leaks: list[str]) -> list[list[str]]:
+    """Paste `revoke`, and scan again while it says so. Return what each run asks about."""
+    asked = []
+
+    def answer(screen: str) -> str:
+        asked.append(lock := find_asked_lock(screen))
+        return confirm_leak(lock, screen) if lock in leaks else ""
+
+    steps = [step for step in list_commands(scan) if step.startswith("lockdoctor revoke")]
+    if not steps:
+        return []
+    (step,) = steps
+    revoked = user.paste(step, answer).stdout
+    if "Scan again." not in " ".join(revoked.split()):
+        return [asked]
+    (check,) = (step for step in list_commands(revoked) if step.startswith("lockdoctor scan"))
+    return [asked, *free_leaks(user, user.paste(check).stdout, leaks)]
 
 
 @pytest.mark.usefixtures("lockclient")
@@ -80,21 +99,20 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
         mails += user.paste("lockdoctor check --changes | cat").stdout
         scan = user.paste("lockdoctor scan /shop/").stdout
         source = user.paste(f"lockdoctor scan /shop/ --source {SOURCES / 'replicas'} | cat").stdout
-        steps = [step for step in list_commands(scan) if step.startswith("lockdoctor revoke")]
-        for step in steps:
-            lock = step.split()[2]
-            user.paste(step, partial(confirm_leak, lock) if lock in leaks else lambda _: "")
+        runs = free_leaks(user, scan, leaks)
         after = read_holders(etcdctl, etcd.endpoint, list(before))
         leases = subprocess.check_output([etcdctl, f"--endpoints={etcd.endpoint}", "lease", "list"])
 
     transcript = "\n".join(f"$ {run.args[0]}\n{run.stdout}" for run in user.transcript)
     print(transcript)  # noqa: T201  # pytest shows this after a failure
-    assert ("may be deadlocked" in " ".join(scan.split())) == (patience == "1h")
-    assert {step.split()[2] for step in steps} == set(leaks if elects else leaks + jobs)
-    # The locks are in the table's order, and the first of one bug has its line.
-    (first,) = re.findall(r"(\S+)\n +Code: +main.go:\d+  charge  can", source)
+    assert ("May be deadlocked" in " ".join(scan.split())) == (patience == "1h")
+    assert read_findings(scan).keys() == {*leaks, *jobs}
+    if elects:  # a declared job is asked about last, if at all
+        assert all(asked == sorted(asked, key=jobs.__contains__) for asked in runs)
+    # The leaks have one bug, so they share its line.
+    (label,) = re.findall(r"^  (\S+) +main.go:\d+ +charge +can", source, re.MULTILINE)
     for leak in leaks:
-        assert leak == first or re.search(rf"{leak}\n +Code: +as for {first}\n", source)
+        assert fnmatchcase(leak, label.removesuffix(","))
         assert re.search(rf"{leak} (is )?(likely )?(blocking|leaked|suspect)", mails)
     assert [name for name in before if after.get(name) != before[name]] == leaks
     assert leases.startswith(b"found 3 leases")

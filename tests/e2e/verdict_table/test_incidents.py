@@ -56,7 +56,7 @@ def revoke_a_shared_session(bench, machine):
 def release_four_locks(bench, machine):
     with bench.program("four-locks", machine.endpoint, "/four/") as wait_for_waiter:
         scan = machine.run("scan", "/four/", LIMIT)
-        assert scan.stdout.count("4 locks are leaked") == 1, scan
+        assert scan.stdout.startswith("4 leaks.\n"), scan
 
         assert machine.run(*suggested_revoke(scan), "--yes").code == 0
         wait_for_waiter()

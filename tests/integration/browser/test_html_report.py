@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.output.html.locks import MAX_MEMBERS, OPEN_FAMILIES
-from lockdoctor.output.messages.steps import finding_steps
+from lockdoctor.output.messages.finding_steps import finding_steps
 from tests.support.browser import Browser
 from tests.support.factories.report_examples import (
     a_leak,
@@ -101,16 +101,14 @@ def test_folded_rows_show_on_request_and_to_the_filter(browser, tmp_path):
     assert rows[-1] in type_filter(browser, rows[-1])
 
 
-def test_banner_links_to_each_finding_which_shows_only_its_first_command(browser, tmp_path):
+def test_banner_links_to_each_finding_whose_command_names_only_its_lock(browser, tmp_path):
     browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
 
     browser.js("document.querySelectorAll('.health a')[1].click()")
 
     assert browser.js("document.querySelector(':target h3').innerText") == "/locks/orders/777001"
-    shown = "[...document.querySelectorAll(':target pre')].map(pre => pre.checkVisibility())"
-    first, *others = browser.js(shown)
-    assert first
-    assert set(others) == {False}
+    shown = browser.js("[...document.querySelectorAll(':target pre')].map(pre => pre.innerText)")
+    assert shown == ["lockdoctor revoke /locks/orders/777001"]
 
 
 @pytest.mark.parametrize("width", [375, 1600])

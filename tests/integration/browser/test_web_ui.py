@@ -152,8 +152,8 @@ def test_focused_copy_button_copies_its_own_command_after_an_update(browser, sit
     open_live(browser, site.url + "/")
     browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
     browser.js("navigator.clipboard.writeText = async (text) => { window.copied = text }")
-    command = browser.js(f"{command_for('/names/shard-3')}.firstChild.textContent")
-    browser.js(f"{command_for('/names/shard-3')}.querySelector('button').focus()")
+    command = browser.js(f"{command_for('--prefix')}.firstChild.textContent")
+    browser.js(f"{command_for('--prefix')}.querySelector('button').focus()")
 
     site.show(cycle, an_event(lock=b"/new"))
     wait_for_text(browser, "/new")
@@ -177,7 +177,7 @@ def test_focus_and_link_follow_a_finding_while_others_come_and_go(browser, site,
     focused = "document.activeElement.closest('article')?.querySelector('h3').textContent"
     assert browser.js(focused) == expected
     assert browser.js(f"document.querySelector('{link} h3')?.textContent") == expected
-    assert browser.js("document.querySelectorAll('article').length") == len(later)
+    assert browser.js("document.querySelectorAll('article h3').length") == len(later)
 
 
 @pytest.mark.parametrize("is_freed", [True, False])
