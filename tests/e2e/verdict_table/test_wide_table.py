@@ -75,7 +75,9 @@ def assert_safe(run):
     """Assert that a pasted command worked, and that it plans no healthy lock without a doubt."""
     assert run.code in {0, 1}, str(run)
     is_planned = run.args[0] == "revoke" and table_statuses(run.stdout)
-    if is_planned and HEALTHY & set(map(row_of, run.args)):
+    # A prefix names no lock, but its plan does.
+    names = (*run.args, *re.findall(r"^\S+/\S*", run.stdout, re.MULTILINE))
+    if is_planned and HEALTHY & set(map(row_of, names)):
         assert re.search(r"may\s+be\s+a\s+(healthy|long)", run.stdout), str(run)
 
 
