@@ -76,9 +76,10 @@ _FIX_ORDER = Step(
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
     """Return the steps for a finding outside a cycle: those that look, then those that act."""
     situation, finding = classify_finding(finding), underlying_leak(finding)
-    steps = [] if situation in NEEDS_NO_SEARCH else look_closer([finding], report)
     if situation is Situation.SESSION_LEAK:
-        steps += _list_session_steps(finding, report)
+        steps = _list_session_steps(finding, report)
+    else:
+        steps = [] if situation in NEEDS_NO_SEARCH else look_closer([finding], report)
     steps += filter(None, (build(finding, report) for build in _ACTIONS[situation]))
     return list(filter(is_short, steps))
 
@@ -110,10 +111,12 @@ def list_cycle_steps(locks: Sequence[LockReport], cycle: CyclePart, report: Repo
 
 
 def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
-    """Return the steps that end a session leak, or else the search for its process."""
+    """Return the search for a session leak's process, or else the steps that examine and end it."""
     # A dump or a capture names the process too, but `revoke` needs its PID.
     is_found = report.local_processes is not None and is_holder_known(finding, report)
-    return end_sessions(report) or ([] if is_found else trace_sessions(report))
+    ends = end_sessions(report)
+    search = [] if ends or is_found else trace_sessions(report)
+    return search or [*look_closer([finding], report), *ends]
 
 
 def trace_sessions(report: Report) -> list[Step]:

@@ -12,6 +12,7 @@ from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.formatting import display_name
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import findings as wording
@@ -91,8 +92,11 @@ class Remarks(Struct, frozen=True, dict=True):
         # The table shows these facts, and the waits within a cycle are its group's sentence.
         in_row = ShortHolds, UsualLength, SlowExpiry, Blocks
         omitted |= {fact.sentence() for fact in verdict.evidence if isinstance(fact, in_row)}
-        # On a shared session, a wait that timed out is usually an unrelated request's.
-        if group.situation is Situation.RETRIES or (lock.waits_for and lock.waits_for.is_attempt):
+        # On a shared session, a wait that timed out is usually an unrelated request's. But if the
+        # lock is called leaked, that wait may be the only reason why it is over its limit.
+        is_attempt = lock.waits_for and lock.waits_for.is_attempt
+        is_unrelated = is_attempt and verdict.kind is not VerdictKind.LEAKED_LOCK
+        if group.situation is Situation.RETRIES or is_unrelated:
             omitted.update(wording.describe_waits(lock))
         yield from (text for text in wording.list_caveats(verdict, lock) if text not in omitted)
 

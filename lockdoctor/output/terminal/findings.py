@@ -123,7 +123,8 @@ class FindingsTable(Struct, frozen=True):
         rows: dict[int, list[LockRow]] = {}
         by_size = sorted(enumerate(self.groups), key=lambda pair: len(pair[1].locks))
         for index, group in by_size:
-            share = None if self.shows_all else max(1, room // (len(self.groups) - len(rows)))
+            # With only one row, a group would count its locks and name none.
+            share = None if self.shows_all else max(2, room // (len(self.groups) - len(rows)))
             rows[index] = lock_rows(group.locks, share, report.sampled_since, report.creators)
             room -= len(rows[index])
         return [list(map(self._complete, rows[index])) for index in sorted(rows)]
@@ -192,7 +193,7 @@ def _fit(columns: Sequence[Column], width: int) -> list[Column]:
         layouts.append([column for column in columns if column.title not in hidden])
     fitting = [it for it in layouts if total_width(it) <= width]
     fitting += (it for it in layouts if total_width([Column("LOCK", ()), *it[1:]]) <= width)
-    return (fitting or layouts[-1:])[0]
+    return (fitting or [[it for it in layouts[-1] if it.title != "HISTORY"]])[0]
 
 
 def _rate(columns: Sequence[Column], width: int) -> tuple[bool, int]:
