@@ -13,6 +13,7 @@ from tests.golden.approved import (
     reports,
     screens,
     sentences,
+    several_findings,
 )
 from tests.support.approval import Approval
 
@@ -22,6 +23,7 @@ PAGES: dict[str, Callable[[], str]] = {
     **sentences.PAGES,
     **reports.PAGES,
     **incidents.PAGES,
+    **several_findings.PAGES,
     **health_checks.PAGES,
     **remediations.PAGES,
     **records.PAGES,

@@ -1,19 +1,24 @@
 """Holds with any evidence or excuse, and the `revoke` steps that a report offers for them."""
 
 import zlib
+from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import Held
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.evidence.short_holds import SlowExpiry
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.steps import Step
+from tests.support.factories.processes import leaking_code
 from tests.support.factories.reports import (
     NOON,
     a_key,
@@ -25,6 +30,7 @@ from tests.support.factories.reports import (
 )
 
 NOT_RENEWED = NotRenewed(30.0, 30.0, 60, NOON + 75)
+_SUSPECT = VerdictKind.SUSPECTED_LEAK
 
 
 def a_hold(
@@ -75,6 +81,30 @@ def with_lease_keys(hold: LockReport, *keys: bytes) -> LockReport:
     """Set the keys on the holder's lease. With none, the etcd user may not list them."""
     sample = replace(hold.holder_trace.last, attached_keys=keys or None)
     return with_trace(hold, samples=(sample,))
+
+
+HOLDS_BY_SITUATION: dict[str, Callable[[str], LockReport]] = {
+    "over-limit": lambda name: a_leak(name, max_hold_s=30.0, leaks_sessions=True),
+    "over-limit-or-leads": lambda name: a_leak(name, max_hold_s=30.0),
+    "exited": lambda name: with_trace(
+        a_hold(name, VerdictKind.BLOCKED_QUEUE, NOT_RENEWED, waiters=2),
+        has_client_exited=True,
+        renewals=0,
+    ),
+    "dropped": lambda name: a_hold(name, session_state=SessionState.DROPPED),
+    "returned": lambda name: a_hold(name, _SUSPECT, leaking_code(rule="lock-not-released")),
+    "open-sessions": lambda name: a_hold(name, waiters=3, leaks_sessions=True),
+    "long-hold": lambda name: a_hold(name, waiters=1),
+    "long-ttl": lambda name: a_hold(name, _SUSPECT, SlowExpiry(3000.0, NOON + 3000)),
+    "before-limit": lambda name: a_hold(name, waiters=1, max_hold_s=600.0),
+    "waiting": lambda name: with_lock(a_hold(name), seniority=Seniority.LATER),
+    "named": lambda name: a_hold(f"{name}/leader", waiters=1),
+    "stopped": lambda name: with_verdict(
+        a_hold(name, VerdictKind.BLOCKED_QUEUE, NOT_RENEWED, waiters=1), reason=NOT_RENEWED
+    ),
+    "slow": lambda name: a_hold(name, VerdictKind.BLOCKED_QUEUE, waiters=4),
+}
+"""Builds a hold of a given name, for each group that a report can have outside a cycle."""
 
 
 def offers(*holds: LockReport, **fields: Any) -> list[Step]:

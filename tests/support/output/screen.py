@@ -1,6 +1,13 @@
 """The messages and the labeled lines of a scan's screen, as values."""
 
-from lockdoctor.output.messages.block import Block, list_blocks, merge_lines, unflagged_lines
+from lockdoctor.output.messages.block import (
+    Block,
+    list_blocks,
+    merge_lines,
+    source_lines,
+    unflagged_lines,
+    unread_lines,
+)
 from lockdoctor.output.messages.groups import explain_group, group_locks
 from lockdoctor.output.messages.summary import (
     Message,
@@ -33,7 +40,8 @@ def holder_lines(report):
     blocks = (Block.of_lock(lock, report) for lock in locks)
     lines = merge_lines(((it, [*it.holder, *it.code]) for it in blocks), len(locks))
     lines += [line for message in report_messages(report) for line in message.lines]
-    return [line for line in (*lines, *unflagged_lines(report)) if line.label != "Also"]
+    lines += [*unflagged_lines(report), *(unread_lines if locks else source_lines)(report)]
+    return [line for line in lines if line.label != "Also"]
 
 
 def code_lines(report):

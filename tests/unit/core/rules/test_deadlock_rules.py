@@ -32,10 +32,8 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
 from lockdoctor.core.rules.deadlock_rules import analyze_waits, compute_min_wait_age_s
-from lockdoctor.output.messages.block import list_blocks
-from lockdoctor.output.messages.findings import MAY_BE_NO_DEADLOCK
+from lockdoctor.output.messages.groups import group_locks, summarize_findings
 from lockdoctor.output.messages.next_steps import next_steps
-from lockdoctor.output.messages.several_findings import explain_findings
 from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
 
 RENEWED_TTLS = ((0.1, 58), (22.0, 57), (43.0, 56))
@@ -346,15 +344,13 @@ def test_report_on_any_locks_of_a_deadlock_lists_it_once(kept: slice) -> None:
     assert [finding.kind for finding in reduced.findings].count(VerdictKind.DEADLOCK) == 1
 
 
-def test_doubt_about_deadlocks_is_stated_once() -> None:
+def test_two_deadlocks_share_one_sentence_and_are_counted_apart() -> None:
     pairs = ((1, 2), (2, 1), (3, 4), (4, 3))
     report = a_run(*(a_queue(b"/l/%d" % pair[0], *pair) for pair in pairs))
 
-    messages = explain_findings(
-        list_blocks(report), is_traced=False, shows_all=False, shows_usual=True
-    )
+    (group,) = group_locks(report)
 
-    assert [MAY_BE_NO_DEADLOCK in message.text for message in messages] == [True, False]
+    assert summarize_findings([group], report) == "2 possible deadlocks."
 
 
 LEAKED, SUSPECT, HEALTHY = VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.HEALTHY

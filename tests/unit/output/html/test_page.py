@@ -60,7 +60,7 @@ def test_large_report_is_bounded_and_counts_what_it_leaves_out(tmp_path):
     page = write_page(tmp_path, a_report(*leaks, *healthy)).read_text()
 
     assert page.count("<tr") < MAX_MEMBERS + 10
-    assert page.count("<article") == MAX_FINDINGS
+    assert page.count("<article") == MAX_FINDINGS + 1  # and the steps
     assert all(text in page for text in ("ok-* (1,000)", "750 more locks", "10 more findings"))
 
 

@@ -9,7 +9,6 @@ from lockdoctor.core.evidence.process_data import Listener, LocalProcess, SeenRe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.holder import describe_source_gaps
 from lockdoctor.output.messages.next_steps import next_steps
-from lockdoctor.output.messages.stack_steps import MAX_STACK_STEPS
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.processes.pprof.pprof_source import PprofProcesses, parse_target
 from lockdoctor.runtime.clock import SystemClock
@@ -46,7 +45,7 @@ def report_with(*processes, user_flags=LOCAL, **fields):
 
 
 def stack_steps(report):
-    return [step for step in next_steps(report) if step.label.startswith("See what")]
+    return [step for step in next_steps(report) if step.label.endswith(" stacks")]
 
 
 @pytest.mark.parametrize(
@@ -69,11 +68,11 @@ def test_step_depends_on_the_holders_language(process, commands):
     [
         (ONE_PORT, ["127.0.0.1:6060"], ""),
         ((*ONE_PORT, Listener(8080, "10.0.0.7")), ["127.0.0.1:6060", "10.0.0.7:8080"], ""),
-        ((Listener(6060),), ["HOST:6060"], "it is in another network namespace, so replace HOST"),
+        ((Listener(6060),), ["HOST:6060"], "replace HOST"),
         (
             tuple(Listener(port, "[::1]") for port in range(1, 15)),
             [f"'[::1]:{port}'" for port in range(1, 13)],
-            "2 more ports to try",
+            "",
         ),
     ],
 )
@@ -146,14 +145,6 @@ def test_port_that_served_no_dump_is_not_suggested_again(ports, addresses):
     assert [step.command.partition(" --pprof ")[2] for step in steps] == addresses
 
 
-def test_processes_of_one_program_are_told_apart():
-    isolated = (Listener(6060),)
-
-    labels = [step.label for step in stack_steps(report_with(go(7, isolated), go(8, isolated)))]
-
-    assert labels == ["See what pid 7 is doing", "See what pid 8 is doing"]
-
-
 def test_step_that_adds_the_source_keeps_the_dumps():
     report = report_with(go(7), user_flags=replace(LOCAL, pprof=("127.0.0.1:6060",)))
 
@@ -162,15 +153,12 @@ def test_step_that_adds_the_source_keeps_the_dumps():
     assert "--source . --pprof 127.0.0.1:6060" in step.command
 
 
-def test_few_steps_come_once_for_each_process_and_before_the_revoke():
-    processes = [other(pid, "java") for pid in range(1, 6)]
-    processes[0] = replace(processes[0], replies=SeenReplies(new=frozenset({1, 2})))
+def test_only_the_worst_findings_process_is_dumped_and_before_the_revoke():
+    steps = next_steps(report_with(*(other(pid, "java") for pid in range(1, 6))))
 
-    steps = next_steps(report_with(*processes))
-
-    first_revoke = next(index for index, step in enumerate(steps) if step.is_revoke)
-    commands = [step.command for step in steps[:first_revoke] if "jcmd" in step.command]
-    assert commands == [f"jcmd {pid} Thread.print" for pid in range(1, MAX_STACK_STEPS + 1)]
+    commands = [step.command for step in steps if "jcmd" in step.command or step.is_revoke]
+    assert commands[0] == "jcmd 1 Thread.print"
+    assert [command.split()[1] for command in commands[1:]] == ["revoke"]
 
 
 def test_process_that_holds_no_reported_lock_gets_no_step():
@@ -181,7 +169,9 @@ def test_process_that_holds_no_reported_lock_gets_no_step():
 
 @pytest.mark.parametrize(("process", "count"), [(go(7), 1), (other(7, "java"), 0)])
 def test_session_leak_gets_a_step_only_in_go(process, count):
-    leak = replace(leaked_sessions(), leases=(7,))
+    leak = replace(leaked_sessions(), leases=(7, 8, 9))
+    if process.leases:
+        process = replace(process, leases=frozenset(leak.leases))
     report = a_report(session_verdicts=(leak,), local_processes=(process,), user_flags=LOCAL)
 
     assert len(stack_steps(report)) == count

@@ -1,6 +1,7 @@
 """The next steps of a report, for incidents on a fake cluster that the real rules analyze."""
 
 import itertools
+import re
 import shlex
 from functools import partial
 
@@ -14,6 +15,7 @@ from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.cluster import ConnectionFlags
+from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.situations import Situation, classify_finding
@@ -97,7 +99,7 @@ def test_healthy_lock_stays_ok_beside_another_services_session_leak():
     healthy = replace(report, lock_groups=report.lock_groups[1:])
     messages = {message.label: message.text for message in report_messages(healthy)}
 
-    assert "Released" in messages.pop("OK")
+    assert re.search(r"/leader/job +active", page(scan_parts(healthy)))
     assert "Nothing ties them to /leader/" in " ".join(messages.values())
 
 
@@ -133,7 +135,7 @@ def test_leader_over_a_limit_gets_the_hint_and_a_real_leak_comes_first():
 
     assert leak.lock.lock.name == incidents.ORDERS
     assert "may be a leader" in finding_text(scheduler, report)
-    assert classify_finding(scheduler) is Situation.POSSIBLE_LEAK
+    assert classify_finding(scheduler) is Situation.OVER_LIMIT_OR_LEADER
 
 
 @pytest.mark.parametrize(("scope", "is_offered"), [(Scope.NAME, False), (Scope.PREFIX, True)])
@@ -152,17 +154,6 @@ def test_leaks_of_one_family_share_their_commands():
     _, release = next_steps(scanned(blocked_tenants, prefix=b"/t/", policy=incidents.LIMIT))
 
     assert release.command == "lockdoctor revoke --prefix /t/"
-
-
-def test_family_is_not_released_by_a_prefix_that_has_another_finding():
-    report = scanned(
-        together(blocked_tenants, lambda cluster: take(cluster, b"/t/scheduler")),
-        prefix=b"/t/",
-        policy=incidents.LIMIT,
-    )
-    (release,) = (step for step in next_steps(report) if step.is_revoke)
-
-    assert "--prefix" not in release.command
 
 
 def test_queue_of_dead_holders_is_not_blamed_on_open_sessions():
@@ -184,7 +175,7 @@ def test_holder_that_is_named_by_its_replies_leads_to_its_code_and_to_revoke():
     code, stacks, release, _ = next_steps(after_search(new=True))
 
     assert (code.command, code.note) == ("lockdoctor show /my-lock/ --source .", "in its source")
-    assert stacks.label.startswith("See what")
+    assert stacks.command == "jcmd 812 Thread.print"
     assert release.is_revoke
 
 
@@ -234,8 +225,10 @@ def test_limit_for_one_lock_is_not_carried_to_the_others_of_its_deadlock(named, 
 
     steps = next_steps(replace(a_deadlock(), user_flags=flags))
 
-    commands = {step.label: step.command for step in steps}
-    assert commands["If one is healthy"] == f"lockdoctor init /my-lock/{limits}"
+    assert [step.command for step in steps[1:]] == [
+        f"lockdoctor revoke --prefix /my-lock/{limits}",
+        f"lockdoctor init /my-lock/{limits}",
+    ]
 
 
 def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name():
@@ -243,7 +236,9 @@ def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name
     policy = Policy(tables=(job,), overrides=Limits(max_hold_s=300.0))
     flags = UserFlags(limits=("--max-hold", "5m"), policy=policy)
 
-    steps = next_steps(replace(a_deadlock(is_shared=True), user_flags=flags))
+    report = replace(a_deadlock(is_shared=True), user_flags=flags)
+
+    steps = Block.of_lock(report.flagged_locks[0], report).steps
 
     (command,) = (step.command for step in steps if "revoke /my-lock/a" in step.command)
     assert "--max-hold" not in command

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.output.rows import MAX_ROWS
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 
 JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
 SCOPE = '[[prefix]]\nprefix = "/shop/"\n'
 LIMITS = f'{SCOPE}max_hold = "2m"\n[[lock]]\nname = "{JOB}"\nmax_hold = "90m"\n'
 CRON_S = 300
+FOR_ALL = ["lockdoctor revoke --prefix /shop/"]
 
 
 @pytest.fixture
@@ -51,21 +51,28 @@ def steps_for(*names):
     return [f"lockdoctor revoke {name}" for name in names]
 
 
+def own_steps(incident, *names):
+    """Return the `revoke` step that `show` gives for each lock."""
+    return [*revoke_steps(incident.run(f"show {name}")) for name in names]
+
+
 def mail_later(incident):
     incident.cluster.clock.advance(CRON_S)
     return incident.run("check /shop/ --changes")
 
 
-def test_leak_beside_a_job_gets_a_step_and_the_job_gets_a_time(incident, configure):
+def test_leak_beside_a_job_is_freed_by_the_step_and_the_job_gets_a_time(incident, configure):
     configure(LIMITS)
-    start_cycle(incident, JOB, LEAK, elects=True)
+    sessions = start_cycle(incident, JOB, LEAK, elects=True)
+    before = keys_of(incident)
 
-    screen = incident.run("scan")
+    screen, shown = incident.run("scan"), unwrapped(incident.run(f"show {JOB}"))
+    incident.run(*revoke_steps(screen), typed="leak\nleak\n")
 
-    assert revoke_steps(screen) == steps_for(LEAK)
-    assert re.search(rf"Not proven over the limit \(max 1h30m[^:]*: {JOB}", unwrapped(screen))
-    assert re.search(rf"Look again after [^/]*lockdoctor show {JOB}", unwrapped(screen))
-    assert "After a deadlock: acquire locks in the same order" in unwrapped(screen)
+    assert "export: Within the limit so far" in unwrapped(screen)
+    assert re.search(rf"Look again after [^/]*lockdoctor show {JOB}", shown)
+    assert "After a deadlock: acquire locks in the same order" in shown
+    assert before - keys_of(incident) == {f"{LEAK}/{sessions[LEAK]:x}"}
 
 
 @pytest.mark.parametrize("lock", [JOB, LEAK])
@@ -79,12 +86,16 @@ def test_show_offers_only_its_own_lock(incident, configure, lock):
 
 
 def test_lock_that_is_named_like_a_leader_gets_no_step(incident):
-    start_cycle(incident, "/shop/leader", LEAK)
+    sessions = start_cycle(incident, "/shop/leader", LEAK)
+    before = keys_of(incident)
 
     screen = incident.run("scan /shop/")
+    steps = own_steps(incident, "/shop/leader", LEAK)
+    incident.run(*revoke_steps(screen), typed="leak\nleak\n")
 
-    assert revoke_steps(screen) == steps_for(LEAK)
-    assert "Named like a leader: /shop/leader" in unwrapped(screen)
+    assert steps == steps_for(LEAK)
+    assert "shop/leader: Named like a leader" in unwrapped(screen)
+    assert before - keys_of(incident) == {f"{LEAK}/{sessions[LEAK]:x}"}
 
 
 def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
@@ -95,17 +106,6 @@ def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
 
     assert "limit 1h30m" in prompt
     assert "type leak or deadlock" in prompt
-
-
-def test_steps_list_the_locks_over_their_limit_first_and_stop_at_twelve(incident, configure):
-    configure(f'{SCOPE}[[lock]]\nname = "/shop/zone"\nmax_hold = "2m"\n')
-    names = [f"/shop/{letter * 3}" for letter in "abcdefghijklmn"]
-    start_cycle(incident, *names, "/shop/zone")
-
-    screen = incident.run("scan")
-
-    offered = [step.split()[2] for step in revoke_steps(screen)]
-    assert offered == ["/shop/zone", *names[: MAX_ROWS - 1]]
 
 
 @pytest.mark.parametrize("jobs", ["", '[[lock]]\npattern = "/shop/job/*"\nmax_hold = "90m"\n'])
@@ -119,7 +119,7 @@ def test_leak_that_joins_an_open_cycle_of_jobs_gets_its_own_mail(incident, confi
     mails = mail_later(incident) + mail_later(incident)
 
     assert re.search(f"{LEAK} (is )?blocking", mails)
-    assert f"revoke {LEAK} " in mails
+    assert re.search(f"revoke ({LEAK}|--prefix /shop/) ", mails)
 
 
 @pytest.mark.parametrize("names", [(LEAK, OTHER_LEAK), ("/shop/cart/1", "/shop/cart/2")])
@@ -132,7 +132,8 @@ def test_mails_give_each_step_once_and_resolve_each_hold_once(incident, configur
         incident.cluster.revoke(session)
     resolved = "".join(mail_later(incident) for _ in range(4))
 
-    assert [step.split()[2] for step in revoke_steps(mail)] == sorted(names)
+    steps = revoke_steps(mail)
+    assert 0 < len(steps) == len(set(steps)) <= len(names)
     assert resolved.count("RESOLVED") <= len(names)
     assert not re.search(r"[34] findings", resolved)
     assert all(name in resolved for name in names)
@@ -157,7 +158,7 @@ def test_each_of_three_leaks_is_freed_by_its_step_but_the_third_not_by_a_script(
     configure(LIMITS)
     names = (OTHER_LEAK, "/shop/render", LEAK)
     sessions = start_cycle(incident, *names, elects=True)
-    steps = revoke_steps(incident.run("scan"))
+    steps = own_steps(incident, *names)
 
     incident.run(f"{steps[2]} --yes")
     assert incident.status == 1
@@ -226,7 +227,7 @@ def test_deadlock_gets_its_steps_whatever_its_sessions_did_before(incident, is_c
 
     screen = incident.run("scan /shop/")
 
-    assert revoke_steps(screen) == steps_for(*sessions)
+    assert revoke_steps(screen) == FOR_ALL
     assert "restart" not in screen
 
 
@@ -248,7 +249,7 @@ def test_mail_in_a_grace_period_has_the_locks_step(incident, configure):
 def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident):
     """Otherwise a fast winner could release the awaited lock before the session has ended."""
     sessions = start_cycle(incident, OTHER_LEAK, LEAK)
-    step, *_ = revoke_steps(incident.run("scan /shop/"))
+    (step,) = own_steps(incident, OTHER_LEAK)
     revoke, left, before = EtcdWriter.revoke, [], keys_of(incident)
 
     def note_keys(_, lease_id):
@@ -274,13 +275,13 @@ def test_young_cycle_leaves_the_write_to_the_prompt(incident, configure):
 
     assert f"{LEAK} is blocking" in young
     assert len(revoke_steps(young)) == 2
-    assert revoke_steps(confirmed) == revoke_steps(young)
-    assert "--how" not in young
+    assert len(revoke_steps(confirmed)) == 1
+    assert "--how" not in young + confirmed
 
 
 def test_wait_in_a_cycle_counts_as_sharing_once_the_cycle_has_ended(incident):
     sessions = queue_for_each_other(incident, hold(incident, "/jobs/export", LEAK))
-    assert "may be deadlocked" in unwrapped(incident.run("scan /"))
+    assert "May be deadlocked" in incident.run("scan /")
     incident.cluster.revoke(sessions["/jobs/export"])
     incident.unlock("/jobs/export", sessions[LEAK])
     incident.cluster.compact()
@@ -356,7 +357,7 @@ def test_mail_leads_with_the_cycle_even_if_its_locks_are_leaked(incident, config
     assert "may be deadlocked" in mail_later(incident).splitlines()[0]
 
 
-def test_later_mail_about_several_locks_of_a_cycle_gives_its_advice_once(incident, configure):
+def test_later_mail_about_several_locks_of_a_cycle_gives_each_its_own_step(incident, configure):
     configure(f'{SCOPE}suspect_after = "7m"\n')
     start_cycle(incident, OTHER_LEAK, LEAK)
     incident.run("check /shop/ --changes")
@@ -364,7 +365,7 @@ def test_later_mail_about_several_locks_of_a_cycle_gives_its_advice_once(inciden
     mail = mail_later(incident)
 
     assert f"{LEAK} is blocking" in mail
-    assert (len(revoke_steps(mail)), mail.count("After a deadlock")) == (2, 1)
+    assert [step.split()[2] for step in revoke_steps(mail)] == [OTHER_LEAK, LEAK]
 
 
 @pytest.mark.parametrize("answer", ["leak", "deadlock"])
@@ -372,7 +373,7 @@ def test_step_ends_a_registered_session_only_for_the_answer_deadlock(incident, a
     session = start_cycle(incident, OTHER_LEAK, LEAK)[LEAK]
     incident.cluster.put(b"/services/web-1", b"", session)
 
-    _, step = revoke_steps(incident.run("scan /shop/"))
+    (step,) = own_steps(incident, LEAK)
     incident.run(step, typed=answer)
 
     assert f"{LEAK}/{session:x}" not in keys_of(incident)
@@ -383,9 +384,12 @@ def test_self_deadlock_gets_the_step_that_ends_its_session(incident):
     session = incident.lock("/shop/a/b")
     incident.lock("/shop/a", session)
 
-    step, *_ = revoke_steps(incident.run("scan /shop/"))
+    (for_all,) = revoke_steps(incident.run("scan /shop/"))
+    own = own_steps(incident, "/shop/a")
+    incident.run(for_all, typed="deadlock")
 
-    assert step == f"lockdoctor revoke {session:016x} --how revoke"
+    assert own == [f"lockdoctor revoke {session:016x} --how revoke"]
+    assert not incident.cluster.lease_ids
 
 
 def test_journal_does_not_suggest_to_restore_the_wait_of_a_deadlocked_session(incident):

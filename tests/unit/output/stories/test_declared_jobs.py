@@ -29,18 +29,19 @@ def scan(incident, config=None, command="scan /jobs/"):
 
 
 def has_row(screen):
-    return any(line.split()[:2] == [JOB, "blocking"] for line in screen.splitlines())
+    return re.search(r"^(/jobs/)?rebuild +blocking \(declared\)", screen, re.MULTILINE)
 
 
 @pytest.mark.parametrize("command", ["scan /jobs/", "scan --all-keys", "scan /jobs/ --max-hold 5s"])
-def test_job_within_its_limit_keeps_its_row_under_a_note(incident, command):
+def test_job_within_its_limit_is_named_as_running(incident, command):
     declare(incident)
 
     screen = scan(incident, BY_NAME, command)
 
     assert incident.status == 0
-    assert has_row(screen)
-    assert f"NOTE  {JOB} is a declared job" in screen
+    assert has_row(screen) or "--all-keys" in command  # the map replaces the table
+    assert screen.startswith("No problems")
+    assert f"1 declared job is running: {JOB}" in screen
     assert revoke_steps(screen) == []
 
 
@@ -128,20 +129,19 @@ def test_saved_limit_outlasts_other_runs_and_the_next_declaration(incident):
 
     screen = scan(incident)
 
-    assert (incident.status, screen.count("is a declared job")) == (0, 2)
+    assert (incident.status, "2 declared jobs are running" in screen) == (0, True)
 
 
-def test_job_keeps_its_row_beside_several_findings(incident):
+def test_job_is_named_beside_several_findings(incident):
     declare(incident)
     incident.lock("/jobs/a")
     incident.lock("/jobs/b")
 
     screen = scan(incident, BY_NAME)
 
-    assert has_row(screen)
-    assert f"{JOB} is a declared job" in screen
+    assert f"1 declared job is running: {JOB}" in screen
     assert "Also" not in screen
-    assert not any(JOB in step for step in revoke_steps(screen))
+    assert JOB not in incident.run(*revoke_steps(screen), typed="\n\n\n").partition("Free ")[2]
 
 
 @pytest.mark.parametrize(

@@ -3,16 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Basis, Kind, Recipe, Seniority
 from lockdoctor.core.locks.policy import Scope
-from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import SharedName, UnmatchedTable
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
-from lockdoctor.output.messages.release_steps import release_group
-from lockdoctor.output.messages.steps import MAX_STEP_CHARS, release_step
+from lockdoctor.output.messages.finding_steps import release_step
+from lockdoctor.output.messages.groups import group_locks
+from lockdoctor.output.messages.incident_steps import point_to_show
+from lockdoctor.output.messages.steps import MAX_STEP_CHARS
 from lockdoctor.output.messages.suggested_commands import (
-    DEFAULT_MAX_TARGETS,
     MAX_NAME_BYTES,
     prepare_release,
     revoke_command,
@@ -22,20 +22,17 @@ from tests.support.factories.offers import (
     a_hold,
     a_leak,
     offered,
-    offers,
     with_lease_keys,
     with_lock,
     with_verdict,
 )
-from tests.support.factories.report_examples import a_deadlock, accepted
+from tests.support.factories.report_examples import a_deadlock
 from tests.support.factories.reports import a_finding, a_key, a_report
 
 FAMILY = [a_leak(f"job/{number}") for number in (1, 2, 3)]
-BY_NAME, BY_PREFIX = "/l/job/1 /l/job/2 /l/job/3", "--prefix /l/job/"
+EACH = "--prefix /l/"
 LIMIT = UserFlags(limits=("--max-hold", "5m"))
 MAILED = LIMIT.for_other_machine()
-UNREPORTED = with_verdict(a_hold("job/4"), severity=Severity.OK)
-"""A suspect that `check` does not report yet, but that `revoke` would ask about."""
 LONG_NAME = "n" * MAX_NAME_BYTES
 
 
@@ -51,75 +48,28 @@ def without_lease(hold):
     return with_verdict(hold, kind=VerdictKind.ETERNAL_LOCK, leases=())
 
 
-@pytest.mark.parametrize(
-    ("other", "command"),
-    [
-        (a_hold("job/4", VerdictKind.HEALTHY), BY_PREFIX),
-        (a_hold("leader"), BY_PREFIX),
-        (replace(UNREPORTED, verdicts=(accepted(a_hold("job/4").verdict),)), BY_PREFIX),
-        (UNREPORTED, BY_NAME),
-        (without_lease(a_hold("job/4")), BY_NAME),
-    ],
-)
-def test_family_is_selected_by_prefix_only_if_revoke_would_take_no_other_lock(other, command):
-    assert offered(*FAMILY, other) == [command]
-
-
-def test_unrelated_locks_are_named_although_they_share_a_directory():
-    assert offered(a_leak("1/a"), a_leak("2/b"), a_leak("3/c")) == ["/l/1/a /l/2/b /l/3/c"]
-
-
-def test_family_is_named_if_a_prefix_would_select_other_keys_or_skip_some():
-    retrying = replace(FAMILY[2], waits_for=HolderWaits(b"/x", is_attempt=True, limit_s=60.0))
-    mistyped = UnmatchedTable(Scope.NAME, b"/l/jbo/3", (b"/l/job/3",))
-
-    assert offered(*FAMILY, user_flags=UserFlags(limits=("--kind", "lock"))) == [
-        f"{BY_NAME} --kind lock"
-    ]
-    assert offered(*FAMILY[:2], retrying) == ["/l/job/1 /l/job/2", "/l/job/3"]
-    assert offered(*FAMILY, notes=(mistyped,)) == ["/l/job/1 /l/job/2"]
-
-
 @pytest.mark.parametrize("keys", [(), (b"/l/job/1/7", b"/services/web")], ids=["hidden", "shared"])
 def test_step_leaves_the_write_to_revoke_whatever_the_lease_has(keys):
     holds = [with_lease_keys(hold, *keys) for hold in FAMILY]
 
-    assert (offered(*holds), offered(holds[0])) == ([BY_PREFIX], ["/l/job/1"])
-
-
-def test_label_and_note_describe_only_the_locks_that_are_named():
-    names = "abcdefghijklmnop"[:DEFAULT_MAX_TARGETS]
-
-    (step,) = offers(*map(a_leak, names), a_leak("z", leaks_sessions=True))
-
-    assert step.command.split()[2:] == [f"/l/{name}" for name in names]
-    assert (step.label, step.note) == ("Free 10 of those over the limit", "asks first")
+    assert (offered(*holds), offered(holds[0])) == ([EACH], ["/l/job/1"])
 
 
 def test_kind_of_one_lock_is_not_applied_to_another():
     declared = single_key(a_leak("a"), basis=Basis.POLICY)
 
-    assert offered(declared, a_leak("b")) == ["/l/a --kind lock"]
+    assert (offered(declared), offered(declared, a_leak("b"))) == (["/l/a --kind lock"], [EACH])
 
 
 @pytest.mark.parametrize("names", ["ab", "ba"])
-def test_refused_lock_is_left_out_and_hides_no_other(names):
-    mistyped = UnmatchedTable(Scope.NAME, b"/l/A", (b"/l/a",))
+def test_refused_lock_points_to_show_and_hides_no_other(names):
+    holds, notes = list(map(a_leak, names)), (UnmatchedTable(Scope.NAME, b"/l/A", (b"/l/a",)),)
+    report = a_report(*holds, notes=notes)
 
-    assert offered(*map(a_leak, names), notes=(mistyped,)) == ["/l/b"]
+    (group,) = group_locks(report)
 
-
-def test_family_whose_worst_lock_must_stay_has_no_command():
-    holds = [with_lock(FAMILY[0], seniority=Seniority.LATER), *FAMILY[1:]]
-
-    assert release_group(list(map(a_finding, holds)), a_report(*holds)) is None
-
-
-def test_command_that_could_be_truncated_names_fewer_locks():
-    (step,) = offers(*(a_leak(letter * 200) for letter in "ghjklmnp"))
-
-    assert len(step.command) <= MAX_STEP_CHARS
-    assert step.label == "Free 4 of those over the limit"
+    assert point_to_show(group, report).command == "lockdoctor show /l/a"
+    assert offered(*holds, notes=notes) == [EACH]
 
 
 @pytest.mark.parametrize(
@@ -183,8 +133,8 @@ def test_longest_key_that_fits_is_selected_instead_of_its_lease():
     assert offered(hold, notes=(CLASH,)) == [f"--lock-key /l/{LONG_NAME[3:]}"]
 
 
-def test_locks_that_no_argument_selects_are_not_offered():
-    assert offered(*(with_lease_keys(a_leak(LONG_NAME + end)) for end in "ab")) == []
+def test_locks_that_no_argument_selects_are_reached_by_their_prefix():
+    assert offered(*(with_lease_keys(a_leak(LONG_NAME + end)) for end in "ab")) == [EACH]
 
 
 def test_waiter_without_a_lease_is_freed_instead_of_the_holder():

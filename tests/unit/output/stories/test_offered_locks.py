@@ -13,9 +13,8 @@ from lockdoctor.core.locks.locks import Kind, Seniority
 from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.finding_steps import finding_steps
 from lockdoctor.output.messages.situations import Situation, classify_finding
-from lockdoctor.output.messages.steps import MAX_OWN_STEPS, finding_steps
 from tests.support.factories.offers import (
     NOT_RENEWED,
     a_hold,
@@ -68,9 +67,9 @@ def never_renewed(hold):
 @pytest.mark.parametrize(
     ("hold", "situation"),
     [
-        (a_hold("a", short_holds=OWN_HOLDS), Situation.POSSIBLE_LEAK),
-        (a_hold("a", SUSPECT, code_lead()), Situation.POSSIBLE_LEAK),
-        (a_hold("a", SUSPECT, RETURNED), Situation.KNOWN_LEAK),
+        (a_hold("a", short_holds=OWN_HOLDS), Situation.LONG_HOLD),
+        (a_hold("a", SUSPECT, code_lead()), Situation.LONG_HOLD),
+        (a_hold("a", SUSPECT, RETURNED), Situation.RETURNED),
         (a_hold("a", max_hold_s=600.0), Situation.BEFORE_LIMIT),
         (a_hold("a", VerdictKind.STALLED_HOLDER), Situation.SLOW_HOLDER),
         (a_deadlock().lock_groups[0], Situation.CYCLE),
@@ -98,10 +97,10 @@ def test_session_leak_gets_advice_of_its_own():
         ((RETURNED,), {}, True),
     ],
 )
-def test_one_of_several_suspects_is_named_only_with_a_proof(evidence, fields, is_proven):
+def test_step_for_a_suspect_is_unconditional_only_with_a_proof(evidence, fields, is_proven):
     hold = a_hold("a", SUSPECT, *evidence, **fields)
 
-    assert offered(hold, a_hold("b"), a_hold("c")) == ["/l/a"] * is_proven + [EACH]
+    assert offered(hold, a_hold("b"), a_hold("c")) == [EACH]
     assert offers(hold)[0].label == ("Free the lock" if is_proven else "If it has leaked")
 
 
@@ -111,7 +110,7 @@ def test_step_for_all_suspects_has_room_for_each_lock_that_it_asks_about(suspect
 
     commands = offered(a_leak("a"), *holds, a_hold("leader"), a_healthy_lock())
 
-    assert commands == ["/l/a", EACH + flag]
+    assert commands == [EACH + flag]
 
 
 @pytest.mark.parametrize(
@@ -123,79 +122,24 @@ def test_step_for_all_suspects_has_room_for_each_lock_that_it_asks_about(suspect
         a_leak("a", is_in_grace_period=True),
     ],
 )
-def test_hold_that_has_waited_gets_its_own_conditional_step_after_the_others(delayed):
-    steps = offers(delayed, a_hold("b"), a_hold("c"))
-
-    assert [step[:2] for step in steps] == [
-        (f"If /l/{name} has leaked", f"lockdoctor revoke /l/{name}") for name in "bca"
-    ]
+def test_hold_that_has_waited_gets_a_conditional_step(delayed):
+    assert offered(delayed, a_hold("b"), a_hold("c")) == [EACH]
     assert [step.label for step in offers(delayed)] == ["If it has leaked"]
-
-
-@pytest.mark.parametrize("count", [MAX_OWN_STEPS, MAX_OWN_STEPS + 1])
-def test_many_waiting_holds_share_the_step_that_asks_about_each(count):
-    names = "abcdefghij"[:count]
-    holds = [a_waiting_hold(name, HolderWaits(b"/job", is_attempt=True)) for name in names]
-
-    own = [f"/l/{name}" for name in names]
-    assert sorted(offered(*holds)) == (own if count == MAX_OWN_STEPS else [EACH])
-    assert next_steps(a_report(*holds))[-1].label == "If one is healthy"
 
 
 def test_writer_that_waits_for_a_reader_gets_no_step():
     assert offered(a_waiting_hold("a", HolderWaits(READERS_PREFIX + b"a"))) == []
 
 
-@pytest.mark.parametrize(
-    "excused",
-    [
-        a_hold("a", BLOCKED, waiters=1, waits_for=HolderWaits(b"/l/b")),
-        a_hold("a", waiters=1, max_hold_s=600.0),
-        a_hold("leader", waiters=1),
-    ],
-)
-def test_only_suspect_without_an_excuse_is_named(excused):
-    (step,) = offers(excused, a_hold("b"))
+def test_leaders_and_waiters_are_not_offered():
+    waiter = with_lock(a_hold("a", waiters=1), seniority=Seniority.LATER)
 
-    assert step[:2] == ("If /l/b has leaked", "lockdoctor revoke /l/b")
-
-
-def test_holds_that_all_have_an_excuse_are_not_offered():
-    assert offered(a_hold("a", waiters=1, max_hold_s=600.0), a_hold("leader", waiters=1)) == []
+    assert offered(waiter, a_hold("leader", waiters=1)) == []
 
 
 def test_finding_without_a_lock_hides_no_leak():
-    (step,) = offers(a_leak("a"), a_leak("b"), group_verdicts=(PILE_UP,))
-
-    assert step[:2] == ("Free those over the limit", "lockdoctor revoke /l/a /l/b")
-
-
-def test_exited_holder_is_offered_before_a_lock_that_only_blocks():
-    dead = exited(a_stopped_hold("a", BLOCKED, waiters=2))
-
-    step, _ = offers(dead, a_hold("b", waiters=1))
-
-    assert step[:2] == ("Free what an exited process held", "lockdoctor revoke /l/a")
-
-
-def test_each_lock_of_two_deadlocks_is_offered():
-    first, second = a_deadlock(), a_deadlock(b"/l/x", b"/l/y")
-
-    commands = offered(*first.lock_groups[:2], *second.lock_groups[:2])
-
-    assert commands == ["/l/x", "/l/y", "/my-lock/a", "/my-lock/b"]
-
-
-def test_no_offer_is_cut_from_a_long_list_of_steps():
-    holds = (
-        a_leak("a"),
-        a_hold("b", SUSPECT, RETURNED),
-        a_hold("c", **FAR_LONGER),
-        a_hold("d", leaks_sessions=True),
-        a_hold("e", SUSPECT, code_lead()),
-    )
-
-    assert offered(*holds) == ["/l/a", "/l/b", "/l/d", EACH]
+    assert offered(a_leak("a"), a_leak("b"), group_verdicts=(PILE_UP,)) == [EACH]
+    assert offered(a_leak("a"), group_verdicts=(PILE_UP,)) == ["/l/a"]
 
 
 @pytest.mark.parametrize(
@@ -210,51 +154,15 @@ def test_offer_shows_the_most_important_caution(hold, note):
     assert [step.note for step in offers(hold)] == [note]
 
 
+@pytest.mark.parametrize("other", [a_leak("b"), a_hold("b", waiters=1), a_hold("leader")])
 @pytest.mark.parametrize(
-    ("first", "second", "label", "command"),
-    [
-        (a_hold("a"), a_leak("b"), "If it has leaked", "/l/a"),
-        (a_hold("a", waiters=1), a_hold("b", waiters=1), "If it has leaked", "/l/a"),
-        (
-            a_leak("a", waits_for=HolderWaits(b"/x", is_attempt=True, limit_s=60.0)),
-            a_leak("b"),
-            "If it has leaked",
-            "/l/a",
-        ),
-        (
-            with_lock(a_leak("a"), seniority=Seniority.OLDEST),
-            a_leak("b"),
-            "Free the locks",
-            "/l/a /l/b",
-        ),
-        (a_leak("a"), a_hold("b"), "Free the lock", "/l/a"),
-        (a_leak("a"), a_hold("b", waiters=1), "Free the lock", "/l/a"),
-        (a_hold("a"), a_hold("b"), "If it has leaked", "/l/a"),
-        (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free the lock", "/l/a"),
-        (a_leak("a"), a_leak("b", waits_for=HolderWaits(b"/x")), "Free the lock", "/l/a"),
-        (a_hold("a"), a_hold("b", is_in_grace_period=True), "If it has leaked", "/l/a"),
-        (a_leak("a"), a_hold("leader"), "Free the lock", "/l/a"),
-        (a_leak("a"), with_lock(a_leak("b"), foreign_holder=True), "Free the lock", "/l/a"),
-        (
-            with_lock(a_hold("a"), seniority=Seniority.OLDEST),
-            with_lock(a_hold("b"), seniority=Seniority.LATER),
-            "If it has leaked",
-            "/l/a",
-        ),
-    ],
+    ("hold", "label"), [(a_leak("a"), "Free the lock"), (a_hold("a"), "If it has leaked")]
 )
-def test_lock_is_freed_with_only_the_proven_leaks_of_its_session(first, second, label, command):
-    first, second = (on_one_session(hold) for hold in (first, second))
-
-    assert own_offer(first, second) == (label, f"lockdoctor revoke {command}")
-
-
-def test_hold_in_its_grace_period_is_not_freed_by_the_prefix_of_its_session():
-    holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", is_in_grace_period=True)]
-
-    _, command = own_offer(*(on_one_session(hold) for hold in holds))
-
-    assert command == "lockdoctor revoke /l/job/1 /l/job/2"
+def test_alert_names_only_its_own_lock_of_a_shared_session(hold, other, label):
+    assert own_offer(on_one_session(hold), on_one_session(other)) == (
+        label,
+        "lockdoctor revoke /l/a",
+    )
 
 
 def on_one_session(hold):
@@ -323,21 +231,9 @@ def test_expiring_lock_is_not_offered_beside_a_finding_on_other_keys():
     assert offered(expiring, group_verdicts=(PILE_UP,)) == []
 
 
-@pytest.mark.parametrize(
-    ("other", "lease_keys", "is_included"),
-    [
-        (a_stopped_hold("b", lease_id=7), 2, True),
-        (a_stopped_hold("b", lease_id=8), 2, False),
-        (a_hold("b", VerdictKind.LEAKED_LOCK, lease_id=7), 2, False),
-        (with_lock(a_stopped_hold("b", lease_id=7), kind=Kind.REGISTRATION), 2, False),
-        (a_stopped_hold("b", lease_id=7), 1, False),
-    ],
-)
-def test_stopped_session_is_offered_with_only_its_own_locks(other, lease_keys, is_included):
-    keys = (b"/l/a/7", b"/l/b/7")[:lease_keys]
-    stopped = a_stopped_hold("a", BLOCKED, waiters=1, lease_id=7)
+def test_alert_names_only_its_own_lock_of_a_stopped_session():
+    holds = a_stopped_hold("a", BLOCKED, waiters=1, lease_id=7), a_stopped_hold("b", lease_id=7)
 
-    offer = own_offer(*(with_lease_keys(hold, *keys) for hold in (stopped, other)))
+    offer = own_offer(*(with_lease_keys(hold, b"/l/a/7", b"/l/b/7") for hold in holds))
 
-    both = "Free its 2 locks now", "lockdoctor revoke /l/a /l/b"
-    assert offer == (both if is_included else ("Free it now", "lockdoctor revoke /l/a"))
+    assert offer == ("Free it now", "lockdoctor revoke /l/a")

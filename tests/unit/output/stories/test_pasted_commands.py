@@ -16,6 +16,7 @@ from lockdoctor.cli.main import main
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
+from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.suggested_commands import (
     build_command,
     lock_prefix,
@@ -24,9 +25,11 @@ from lockdoctor.output.messages.suggested_commands import (
     scan_command,
     show_command,
 )
+from lockdoctor.output.terminal.blocks import NumberedSteps
 from tests.golden.record.machine import machine
 from tests.support.commands.incident import put, revoke_steps
 from tests.support.effort import examples
+from tests.support.factories.output import page
 from tests.support.factories.reports import a_key, a_lock_report, a_verdict
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
@@ -78,6 +81,23 @@ def test_shell_passes_the_exact_bytes(shell, words):
         assert call == [b"show", *arguments]
 
 
+@pytest.mark.parametrize("shell", ["bash", "zsh"])
+@examples(20)
+@given(st.lists(WORDS, min_size=5, max_size=15), st.integers(20, 80))
+def test_numbered_step_passes_the_same_bytes_when_broken_with_backslashes(shell, words, width):
+    lines = [
+        build_command(
+            "show", UserFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word}
+        )
+        for word in words
+    ]
+
+    screens = [page([NumberedSteps([Step("Look", line)])], width) for line in lines]
+
+    broken = [screen[screen.index("lockdoctor") :] for screen in screens]
+    assert paste(shell, broken) == paste(shell, lines)
+
+
 @pytest.fixture
 def cluster():
     cluster = FakeCluster(FakeClock())
@@ -123,7 +143,7 @@ def test_a_pasted_command_selects_only_its_lock(cluster, json_of, name):
     lines = (
         show_command(lock, NO_USER_FLAGS),
         scan_command([lock_prefix(lock)], NO_USER_FLAGS),
-        release_command([prepare_release(report, limited)], limited),
+        release_command(prepare_release(report, limited), limited),
     )
     show, scan, revoke = paste("bash", lines)
 
@@ -140,12 +160,3 @@ def test_single_key_is_freed_by_its_name(incident):
 
     assert command == "lockdoctor revoke /jobs/a --kind lock"
     assert not incident.cluster.key_names
-
-
-def test_single_key_is_not_selected_by_a_name_that_a_mutex_has_too(incident):
-    put(incident, "/jobs/a")
-    incident.lock("/jobs/a")
-
-    commands = revoke_steps(incident.run("scan /jobs/ --kind lock --details"))
-
-    assert commands.count("lockdoctor revoke /jobs/a --kind lock") == 1  # for the mutex

@@ -1,7 +1,5 @@
 """Each lock's holder, code and fix stand together, in every output."""
 
-import re
-
 import pytest
 from msgspec.structs import replace
 
@@ -10,12 +8,12 @@ from lockdoctor.core.evidence.leads import CodeLead, Fit
 from lockdoctor.core.evidence.process_data import LocalProcess
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.page import render_lock_article
+from lockdoctor.output.messages.groups import group_locks
 from lockdoctor.output.messages.next_steps import next_steps
-from lockdoctor.output.terminal.summary import scan_parts
+from lockdoctor.output.messages.situations import Situation
 from lockdoctor.processes.correlate import add_local_evidence
 from lockdoctor.processes.source_types import ProcessData
 from tests.golden.approved import incidents
-from tests.support.factories.output import page
 from tests.support.factories.processes import with_code_lists
 
 
@@ -64,16 +62,6 @@ def commands(report):
     return [step.command for step in next_steps(report)]
 
 
-def test_three_findings_get_one_block_each():
-    screen = page(scan_parts(traced(*INCIDENT)), 80)
-    _, wallet, invoice, job = re.split(r"(?m)^(?=/shop/)", screen.partition("\n\n")[0])
-
-    assert all(text in wallet for text in ("/shop/wallet/1042", "pid 1,", "refund.go:44", "Fix:"))
-    assert all(text in invoice for text in ("/shop/invoice/acme", "pid 2,", "run.go:44", "Fix:"))
-    assert all(text in job for text in ("/shop/settlement", "pid 3,", "may be"))
-    assert "may be" not in wallet + invoice
-
-
 def test_lines_that_can_leak_choose_no_lock():
     assert commands(traced(*INCIDENT)) == [
         "lockdoctor revoke --prefix /shop/",
@@ -81,12 +69,11 @@ def test_lines_that_can_leak_choose_no_lock():
     ]
 
 
-def test_call_that_may_acquire_another_lock_ends_no_doubt():
-    report = traced(INCIDENT[0], a_lead("run.go", Fit.POSSIBLE_NAME), INCIDENT[2])
+@pytest.mark.parametrize("fit", [Fit.NAME, Fit.POSSIBLE_NAME])
+def test_line_that_can_leak_ends_no_doubt(fit):
+    (group,) = group_locks(traced(INCIDENT[0], a_lead("run.go", fit), INCIDENT[2]))
 
-    assert re.findall("The code can leak: +(.*)", page(scan_parts(report), 80)) == [
-        "/shop/wallet/1042"
-    ]
+    assert group.situation is Situation.LONG_HOLD
 
 
 def test_page_of_a_lock_names_its_own_holder_and_code():

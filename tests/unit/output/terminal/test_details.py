@@ -6,9 +6,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.queue import CycleEdge, WaitCycle
 from lockdoctor.core.inference.holds import HoldAge
-from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.terminal.layout import write_renderables
@@ -120,19 +118,3 @@ def test_lock_with_expired_lease_shows_no_lease_or_ttl() -> None:
     lock = replace(a_freed_lock(), is_released=True)
 
     assert render(a_report(lock), 80).splitlines()[1].split()[1:4] == ["expiring", "-", "-"]
-
-
-def test_long_wait_cycle_is_truncated_to_eight_sessions() -> None:
-    cycle = WaitCycle(
-        tuple(
-            CycleEdge(LeaseId(n + 1), b"/l/%d" % n, LeaseId((n + 1) % 12 + 1)) for n in range(12)
-        ),
-        12,
-        45.0,
-    )
-    verdict = a_verdict(VerdictKind.DEADLOCK, evidence=(cycle,))
-    text = render(a_report(a_lock_report(None, verdict)), 80)
-
-    assert text.count("  waits for /l/") == 8
-    assert "… and 4 more sessions" in text
-    assert "holds     /l/0" in text

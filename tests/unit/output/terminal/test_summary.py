@@ -1,21 +1,23 @@
 """The scan summary: its messages, its suggested next steps and its size."""
 
+import re
 import shlex
 
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.cli import main
-from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.evidence.holds import EarlierHolds, KeptOut
 from lockdoctor.core.evidence.processes import KeptAliveFrom
 from lockdoctor.core.evidence.queue import GaveUp
+from lockdoctor.core.evidence.renewals import Renewed
 from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.model.verdict import Severity, UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import EmptyPrefix, SharedName, SimilarPrefix
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.all_clear import state_all_clear
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
@@ -23,7 +25,6 @@ from tests.golden.approved import incidents
 from tests.support.factories.headlines import HEADLINES
 from tests.support.factories.offers import a_hold
 from tests.support.factories.output import page
-from tests.support.factories.processes import leaking_code
 from tests.support.factories.report_examples import (
     HOSTILE,
     a_deadlock,
@@ -66,25 +67,19 @@ def suspect(*evidence):
 def test_typical_scan_fits_80x24_with_the_prompt(name):
     lines = incidents.SCANS[name](80).splitlines()
 
-    assert lines[0].startswith("LOCK ")
-    # That scan has a leak and also a cycle, whose two diagnoses each list a command per lock.
-    assert len(lines) <= (26 if name == "200_locks" else 23)
+    assert len(lines) <= 23
     assert max(map(len, lines)) <= 80
 
 
 @pytest.mark.parametrize("width", [40, 80, 160])
 @pytest.mark.parametrize("name", REPORTS)
-def test_commands_are_never_wrapped(name, width):
+def test_commands_are_broken_only_with_backslashes(name, width):
     report = replace(REPORTS[name], user_flags=USER_FLAGS)
-    lines = render(report, width)
 
-    in_cycles = 2 * sum(map(len, report.cycles.values()))  # each has a command per diagnosis
-    for_sessions = bool(report.session_verdicts and report.flagged_locks)
-    assert len(commands(report)) - in_cycles - for_sessions <= (
-        4 if report.flagged_locks[1:] else 3
-    )
-    for command in commands(report):
-        assert any(command in line for line in lines)
+    screen = re.sub(r"\\\n *", "", "\n".join(render(report, width)))
+
+    assert len(commands(report)) <= 4
+    assert [command for command in commands(report) if command not in screen] == []
 
 
 @pytest.mark.parametrize("name", [*HEADLINES, "everything"])
@@ -100,29 +95,16 @@ def test_hostile_names_are_escaped_and_bounded_in_length(name):
         lines = render(report)
 
         assert all(line.isprintable() for line in lines)
-        # A cycle has a step for each lock, and the session behind it has a table.
         assert len(lines) < (34 if report.cycles else 24)
 
 
-def test_ok_needs_evidence_for_every_lock():
-    healthy = a_healthy_lock()
-    denied = CoverageGap(what=Part.LEASES, count=1, why="denied", is_failure=True)
+def test_all_clear_needs_evidence_for_every_lock_that_it_covers():
+    healthy, unknown = a_healthy_lock(), an_undetermined_lock()
 
-    assert labels(a_report(healthy)) == ["OK"]
-    assert labels(a_report(healthy, an_undetermined_lock())) == ["UNKNOWN"]
-    assert labels(a_report(healthy, interrupted="Ctrl-C")) == ["PARTIAL"]
-    assert labels(a_report(healthy, coverage_gaps=(denied,))) == ["NOTE"]
-    assert labels(a_report()) == []
-
-
-@pytest.mark.parametrize("has_queue", [True, False])
-def test_no_waiter_gave_up_is_said_only_of_a_visible_queue(has_queue):
-    lock = a_healthy_lock()
-    lock = replace(lock, lock=replace(lock.lock, has_queue=has_queue))
-
-    (message,) = report_messages(a_report(lock))
-
-    assert ("No waiter gave up" in message.text) is has_queue
+    assert state_all_clear(a_report(healthy)) == "No problems in 1 lock."
+    assert state_all_clear(a_report(healthy, unknown)).endswith(", apart from 1 noted below.")
+    assert labels(a_report(healthy, unknown)) == ["UNKNOWN"]
+    assert state_all_clear(a_report(unknown)) == state_all_clear(a_report()) == ""
 
 
 def test_suspect_below_the_warning_threshold_gets_a_note_instead_of_ok():
@@ -134,12 +116,14 @@ def test_suspect_below_the_warning_threshold_gets_a_note_instead_of_ok():
     assert message.text.startswith("/my-lock/ is suspect")
 
 
-@pytest.mark.parametrize("others", [(), (a_healthy_lock(),)])
-def test_a_leader_is_not_called_healthy(others):
-    (message,) = report_messages(a_report(an_election(), *others))
+def test_a_leader_is_not_called_healthy():
+    lock = an_election()
+    lock = replace(lock, verdicts=(replace(lock.verdict, reason=Renewed(2, 42.0, 20.0)),))
 
-    assert "`progress`" in message.text
-    assert "healthy" not in message.text
+    screen = " ".join(render(a_report(lock), 200))
+
+    assert "`progress`" in screen
+    assert "healthy" not in screen
 
 
 def test_lock_with_previous_holds_is_not_called_never_released():
@@ -162,14 +146,9 @@ def test_race_on_one_of_several_busy_locks_gets_no_message():
     race = replace(lock.verdict, reason=UndeterminedReason.NOT_FOLLOWED)
     lock = replace(lock, verdicts=(race,))
 
-    assert labels(a_report(a_healthy_lock(), lock)) == ["OK"]
+    assert labels(a_report(a_healthy_lock(), lock)) == []
+    assert state_all_clear(a_report(a_healthy_lock(), lock)) == "No problems in 2 locks."
     assert labels(a_report(lock)) == ["UNKNOWN"]
-
-
-def test_doubt_is_stated_once_for_several_kinds_of_suspects():
-    (message,) = report_messages(incidents.scanned(incidents.many_held))
-
-    assert ["job" in group.label for group in message.groups] == [True]
 
 
 def scan_of(set_up, prefix=b"/l/"):
@@ -229,7 +208,7 @@ def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
     stuck = replace(lock, activity=replace(activity, releases=0))
 
     assert "at least 3 waiters gave up" in next(report_messages(a_report(stuck))).text
-    assert "at least 3 times" in render(a_report(replace(a_healthy_lock(), activity=activity)))[-1]
+    assert "at least 3 times" in render(a_report(replace(a_healthy_lock(), activity=activity)))[1]
 
 
 @pytest.mark.parametrize("names", [(b"/l/a", b"/l/b"), (b"/l/revoke-cert-1", b"/l/revoke-cert-2")])
@@ -238,17 +217,14 @@ def test_steps_do_not_depend_on_the_lock_name(names):
 
     for step in next_steps(report):
         assert step.is_revoke == step.command.startswith("lockdoctor revoke ")
-    # Each lock of the cycle has two commands, and the lock behind them has one.
-    assert sum(step.is_revoke for step in next_steps(report)) == len(names) + 1
+    assert sum(step.is_revoke for step in next_steps(report)) == 1
 
 
 def test_find_the_holder_is_omitted_when_the_holder_is_known():
     address = KeptAliveFrom("10.0.0.7:41234", 2, 20.0, 1, 1)
-    code = leaking_code()
 
     assert "Find the holder" in [step.label for step in next_steps(suspect())]
     assert "Find the holder" not in [step.label for step in next_steps(suspect(address))]
-    assert [step.label for step in next_steps(suspect(code))] == ["Free the lock"]
 
 
 def test_long_blocked_queue_ends_with_init_for_the_active_config_file():

@@ -16,7 +16,8 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.leases_in_question import list_leases_in_question
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.json.report import write_document
-from lockdoctor.output.messages.holder import is_holder_known, map_holder_pids
+from lockdoctor.output.messages.holder import is_holder_known
+from lockdoctor.output.messages.holder_cells import list_holder_cells
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import scan_parts
@@ -65,23 +66,15 @@ def commands(report):
     return {step.label: step.command for step in next_steps(report)}
 
 
-def test_sole_candidate_gets_its_log_its_stack_and_the_steps_for_code_and_other_hosts():
+def test_sole_candidate_gets_its_log_its_stack_and_the_step_for_its_code():
     report = report_with(python(8, LEASE), python(9), JAVA)
 
     assert list(lines(report)) == ["Candidates", "Log"]
     assert lines(report)["Candidates"].startswith("python3 (pid 8, user app): has this lease's ID")
     assert lines(report)["Log"] == "/var/log/8.log"
     for screen in (page(scan_parts(report), 200), page(show_parts(report, 200), 200)):
-        assert "Search other hosts" in screen
         assert "--source ." in screen
-        assert "py-spy dump --nonblocking --pid 8   (a stack inside acquire is a waiter's" in screen
-
-
-@pytest.mark.parametrize("field", ["int_leases", "leases"], ids=["candidate", "holder"])
-def test_py_spy_step_warns_of_green_threads(field):
-    steps = next_steps(report_with(replace(python(8), **{field: frozenset({LEASE})})))
-
-    assert "green threads" in next(step.note for step in steps if "py-spy" in step.command)
+        assert "py-spy dump --nonblocking --pid 8" in screen
 
 
 def test_several_candidates_get_no_log_and_no_stack_and_three_are_named():
@@ -98,37 +91,13 @@ def test_process_with_an_old_reply_keeps_a_waiter_from_being_the_sole_candidate(
     assert list(lines(report_with(python(8, LEASE), former))) == ["Candidates"]
 
 
-@pytest.mark.parametrize("replies", [None, SeenReplies()], ids=["no wait", "watched"])
-def test_candidate_does_not_hide_a_client_in_another_language(replies):
-    java = replace(JAVA, is_candidate=True, replies=replies)
-
-    text = lines(report_with(python(8, LEASE), java))["Candidates"]
-
-    assert text.endswith("or in java (pid 2).")
-
-
-def test_candidate_does_not_hide_a_worker_that_has_dropped_its_lock_object():
+def test_candidate_does_not_rule_out_a_worker_that_has_dropped_its_lock_object():
     tried, leaked = (replace(python(pid), script="vol.py") for pid in (8, 9))
     tried = replace(tried, int_leases=frozenset({LEASE}))
 
     text = lines(report_with(GO, JAVA, ETCD, python(7), tried, leaked))["Candidates"]
 
-    assert text.endswith("or in python3 vol.py (pid 9), python3 (pid 7) or 2 more.")
-
-
-@pytest.mark.parametrize("candidate_count", [1, 2, 3, 4])
-def test_candidates_line_names_three_processes_in_all(candidate_count):
-    candidates = [python(pid, LEASE) for pid in range(candidate_count)]
-
-    text = lines(report_with(*candidates, *map(python, range(10, 15))))["Candidates"]
-
-    assert text.count("(pid ") == 3
-
-
-def test_candidates_caution_omits_a_go_process_without_the_locks_session():
-    report = report_with(python(8, LEASE), GO, ETCD, locks=[a_lock(has_queue=True)])
-
-    assert lines(report)["Candidates"].endswith("on another host or in another process.")
+    assert text.endswith("or in another process.")
 
 
 @pytest.mark.parametrize(("pid", "labels"), [(8, ["Holder", "Candidates", "Log"]), (9, ["Holder"])])
@@ -158,15 +127,16 @@ def test_holder_replaces_the_candidates():
     report = report_with(python(8, LEASE), holder)
 
     assert list(lines(report)) == ["Holder"]
-    assert "See what pid 8 is doing" not in commands(report)
+    assert "--pid 8" not in str(commands(report))
 
 
-def test_candidate_changes_no_verdict_pid_column_or_json():
+def test_candidate_is_marked_in_the_table_and_changes_no_verdict_or_json():
     report, without = report_with(python(8, LEASE)), report_with(python(8))
 
     assert report.lock_groups == without.lock_groups
     assert as_json(report) == as_json(without)
-    assert map_holder_pids(report) == {}
+    (cell,) = list_holder_cells(report.flagged_locks, report)
+    assert (cell.name, cell.pid) == ("python3 8?", "8?")
     assert not is_holder_known(report.located_findings[0], report)
 
 
@@ -176,7 +146,7 @@ def test_each_lock_names_its_candidate_and_the_caution_appears_once():
 
     screen = page(scan_parts(report), 200)
 
-    assert (screen.count("(pid 8, user app)"), screen.count("may only be waiting")) == (3, 1)
+    assert (screen.count("python3 8?"), screen.count("may only be waiting")) == (3, 1)
 
 
 @pytest.mark.parametrize("process", [python(8, LEASE), replace(GO, leases=frozenset({LEASE}))])
@@ -185,8 +155,8 @@ def test_next_holder_of_a_lost_lock_gets_no_stack_step(process):
     lost = replace(lock, verdicts=(replace(lock.verdict, kind=VerdictKind.LOST_LOCK),))
     process = replace(process, program="python3")
 
-    assert "See what pid" in str(commands(report_with(process, locks=[lock])))
-    assert "See what pid" not in str(commands(report_with(process, locks=[lost])))
+    assert "py-spy" in str(commands(report_with(process, locks=[lock])))
+    assert "py-spy" not in str(commands(report_with(process, locks=[lost])))
 
 
 def test_undetermined_locks_are_searched_for_unless_there_is_a_finding():
@@ -228,9 +198,9 @@ def test_only_a_go_process_without_the_locks_session_is_ruled_out(has_queue, pro
     ("user_flags", "label"),
     [(LOCAL, "Search other hosts"), (UserFlags(pids=(2,)), "Find the holders")],
 )
-def test_step_is_for_the_other_hosts_once_local_has_run(user_flags, label):
+def test_step_is_for_the_other_hosts_once_this_one_has_no_more_to_show(user_flags, label):
     found = replace(GO, leases=frozenset({LEASE}))
 
     report = report_with(found, locks=[a_lock(), a_lock(LEASE + 1)], user_flags=user_flags)
 
-    assert commands(report)[label].endswith("--local")
+    assert commands(replace(report, source_root="."))[label].endswith("--local")

@@ -16,6 +16,7 @@ from lockdoctor.core.evidence.processes import (
 )
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.code_list import ListedPlace
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
@@ -85,7 +86,7 @@ def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
     report = with_local(process(1, waiting), process(2, KEYLESS[0]), holder)
 
     name = "orders (pid 3, user app, container 3f9ba2af2190)"
-    assert lines(report) == [("Holder", name), ("Holder", f"{name} keeps 4 keyless leases alive.")]
+    assert lines(report) == [("Holder", name), ("Leases", f"{name} keeps 4 keyless leases alive.")]
     assert name_lease_holder(report, waiting) == "orders (pid 1)"
     assert {HELD, waiting, *KEYLESS} <= find_live_leases(report)
     assert [fact.pid for fact in report.findings[0].evidence if isinstance(fact, KeptAliveBy)] == [
@@ -245,12 +246,18 @@ def test_no_fix_and_no_request_for_source_once_the_source_has_answered(answer):
 
 @pytest.mark.parametrize(
     ("creator", "start"),
-    [(CreatorState.RETURNED, "add `defer"), (CreatorState.UNKNOWN, "if it leaked in request, add")],
+    [
+        (CreatorState.RETURNED, "in request, add `defer"),
+        (CreatorState.UNKNOWN, "if it leaked in request, add"),
+    ],
 )
-def test_fix_beside_other_locks_is_a_condition_unless_a_stack_confirms_it(creator, start):
+def test_fix_beside_other_places_is_a_condition_unless_a_stack_confirms_it(creator, start):
     report = with_code_lists(with_evidence(leaking_code(creator=creator)))
+    ((lock_id, listed),) = report.lock_code.items()
+    listed = listed.with_places([*listed.places, ListedPlace("b.go", 7, "other")])
+    report = replace(report, lock_code={lock_id: listed})
 
-    *_, fix = Block(report.located_findings[0], report, is_brief=True).code
+    *_, fix = Block(report.located_findings[0], report).code
 
     assert fix.text.startswith(start)
 

@@ -7,7 +7,7 @@ import pytest
 from lockdoctor.core.locks.leases import FailedSample, NoSampleReason
 from lockdoctor.errors import ClusterTimeoutError
 from lockdoctor.etcd.client import EtcdCluster
-from tests.support.commands.incident import read_sessions, revoke_steps, unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 
 SCRIPT = "revoke -p /pay/ --max-hold 10m --how release --yes"
 BY_NAME = "revoke /pay/orders -p /pay/ --max-hold 10m --how release --yes"
@@ -407,11 +407,14 @@ def test_worker_behind_a_hold_with_a_longer_limit_is_only_possibly_leaked(
 
     screen = incident.run(f"{command} --config treat.toml")
 
+    assert "has also queued for /stock/eu" in " ".join(screen.split())
+    if command == "scan" and other_leaks:  # its one step asks about each lock
+        incident.run(f"{revoke_steps(screen)[0]} --yes")
+        assert any(key.startswith(b"/pay/orders/") for key in incident.cluster.key_names)
+        return
     (step,) = (step for step in revoke_steps(screen) if "/pay/orders" in step)
     assert "/pay/leak" not in step
     assert "has leaked" in screen.partition(step)[0].rpartition("lockdoctor")[2]
-    is_in_table = ["/pay/orders", "/stock/eu"] in read_sessions(screen)
-    assert is_in_table != ("has also queued for /stock/eu" in " ".join(screen.split()))
 
 
 @pytest.mark.parametrize("command", [SCRIPT, TREAT])

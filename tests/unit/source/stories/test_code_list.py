@@ -12,6 +12,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCr
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.code_list import MAX_SCAN_PLACES, split_places
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.page import render_lock_article
 from lockdoctor.output.json.evidence import evidence_json
 from lockdoctor.output.messages.next_steps import next_steps
@@ -306,22 +307,13 @@ def test_deferred_release_keeps_its_caution_beside_a_bug_in_the_helper():
     assert "release is deferred; a hang keeps the lock" in code_lines(report)[0].text
 
 
-def test_scan_shows_a_helper_only_in_its_first_list():
-    code = does("count", '"stock/"+id') + does("sweep", '"other"')
-
-    report = scan(module(code, HELPERS + DO), a_report(LOCK, other_leak()))
-
-    screens = (page(parts, 100) for parts in (scan_parts(report), show_parts(report, 100)))
-    assert [screen.count("dlock.go") for screen in screens] == [1, 2]
-
-
 def test_scan_says_once_how_to_list_the_other_places():
     code = "".join(function(f"f{n}", RELEASES["deferred"][0]) for n in range(6))
     code += "".join(function(f"g{n}", RELEASES["deferred"][0], '"other"') for n in range(6))
 
     screen = page(scan_parts(scan(module(code), a_report(LOCK, other_leak()))), 100)
 
-    assert (screen.count("2 more places"), screen.count("--details lists them")) == (2, 1)
+    assert screen.count("`show LOCK --source DIR` lists more") == 1
 
 
 @pytest.mark.parametrize(("width", "is_stacked"), [(100, False), (60, True)])
@@ -595,18 +587,11 @@ def other_leak():
     return replace(lock, lock=replace(lock.lock, holder=holder))
 
 
-def test_owner_of_keyless_leases_stands_with_the_other_holders():
-    screen = page(scan_parts(held_by_one_process(LOCK, other_leak())), 100)
-
-    assert screen.count("keeps 3 keyless leases") == 1
-    assert "keeps 3 keyless leases" in screen.partition("\n\n")[0]
-
-
 @pytest.mark.parametrize(
     "report",
     [
         held_by_one_process(LOCK),
-        held_by_one_process(LOCK, other_leak()),
+        held_by_one_process(LOCK, other_leak(), user_flags=UserFlags(has_local=True)),
         held_by_one_process(session_verdicts=(replace(leaked_sessions(), leases=(100, 101, 102)),)),
     ],
     ids=["one lock", "another holder is unknown", "session leak"],

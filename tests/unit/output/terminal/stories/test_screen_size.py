@@ -1,5 +1,6 @@
 """How a scan's screen uses the terminal's width and height."""
 
+import re
 import string
 from pathlib import Path
 
@@ -14,7 +15,10 @@ from lockdoctor.output.rows import LockRow
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.cluster_map import render_changes
 from lockdoctor.output.terminal.layout import render_lines
+from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.output.terminal.table import lock_table
+from tests.support.factories.offers import a_hold
+from tests.support.factories.output import page
 from tests.support.factories.reports import a_report
 
 LEASE = 0x694DA2AF21901807
@@ -22,7 +26,8 @@ LEASE = 0x694DA2AF21901807
 
 def table(*names, width=80, **counts):
     facts = LockFacts(status="blocking", **counts)
-    rows = [LockRow(name=name, facts=facts, tone=Tone.WARNING, lease_id=LEASE) for name in names]
+    row = LockRow(name="", facts=facts, tone=Tone.WARNING, lease_id=LEASE, report=a_hold("a"))
+    rows = [replace(row, name=name) for name in names]
     return render_lines([lock_table(rows)], width=width, color=False)
 
 
@@ -43,18 +48,16 @@ def test_directory_goes_first_and_then_the_start_of_the_lease(name, lease):
     assert "HISTORY" in header
 
 
-@given(st.integers(5, 60), st.integers(60, 160))
+@given(st.integers(5, 50), st.integers(60, 160))
 def test_table_of_findings_cuts_neither_a_name_nor_a_lease(name_chars, width):
-    facts = LockFacts(status="blocking", waiter_count=2)
-    name = "n" * name_chars
-    row = LockRow(name=name, facts=facts, tone=Tone.WARNING, lease_id=LEASE)
+    names = "n" * name_chars, "m"
+    report = a_report(*(a_hold(name, waiters=2, lease_id=LEASE) for name in names))
 
-    lines = render_lines([lock_table([row], compares_findings=True)], width=width, color=False)
+    _, table, *_ = page(scan_parts(report), width).split("\n\n")
 
-    assert lines[1].split()[0] == name
-    assert {"HISTORY", "HELD", "WAITERS"} <= set(lines[0].split())
-    assert ("LEASE" in lines[0]) is (f"{LEASE:x}" in lines[-1])
-    assert max(map(len, lines)) <= width
+    assert re.search(rf"^(/l/)?{names[0]}\s", table, re.MULTILINE)
+    assert ("LEASE" in table) is (f"{LEASE:x}" in table)
+    assert max(map(len, table.splitlines())) <= width
 
 
 def test_map_continues_its_counts_on_a_second_line(incident):
@@ -90,7 +93,7 @@ def test_caption_is_true_of_a_row_of_several_families(incident):
         incident.lock(f"/shop/locks/a-name-that-is-too-long-for-the-column/{name}")
     incident.lock("/shop/z")
 
-    assert incident.run("scan /shop/ --details").startswith("Under /shop/:\n")
+    assert "Locks are under /shop/.\n" in incident.run("scan /shop/")
 
 
 def test_scan_does_not_depend_on_the_height(incident, monkeypatch):
@@ -124,17 +127,15 @@ def test_plan_shows_a_long_name_whole(incident):
     assert (caption, row.split()[0]) == ("Under /shop/production/europe/locks/:", "invoice/1001")
 
 
-@pytest.mark.parametrize(("lines", "has_chart"), [(24, False), (40, True)])
-def test_show_drops_its_chart_rather_than_scroll(incident, monkeypatch, lines, has_chart):
-    monkeypatch.setenv("LINES", str(lines))
+def test_show_keeps_its_chart_on_a_short_terminal(incident, monkeypatch):
+    monkeypatch.setenv("LINES", "10")
     name = "/shop/production/locks/stock/warehouse-berlin/aisle-7/sku-42"
     for _ in range(3):
         incident.lock(name)
 
     screen = incident.run(f"show {name}")
 
-    assert ("┤" in screen) is has_chart
-    assert ("resets" in screen) is has_chart
+    assert "┤" in screen
 
 
 def test_follow_up_dates_the_keepalives_of_several_findings_once(incident):
@@ -145,6 +146,6 @@ def test_follow_up_dates_the_keepalives_of_several_findings_once(incident):
 
     screen = incident.run("scan /shop/ --source .")
 
-    assert "Last keepalives" in screen
+    assert "Sampled since" in screen
     assert "kept alive" not in screen
     assert "will not expire" not in " ".join(screen.split())

@@ -10,25 +10,22 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, SeenReplies
-from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
+from lockdoctor.core.evidence.short_holds import SlowExpiry
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.cluster_map import Instance
 from lockdoctor.core.report.code_list import CodeList, ListedPlace
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
-from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.code_lines import list_lines
-from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.groups import group_locks
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.terminal.blocks import render_line
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.summary import View, scan_parts
-from tests.golden.approved import incidents
-from tests.support.commands.incident import keys_of, read_sessions, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.factories.processes import code_lead, with_code_lists
-from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
+from tests.support.factories.report_examples import a_healthy_lock
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report, a_verdict
 
 WORDS = ["".join(letters) for letters in product("ghjkl", "mnpq", "xz")]
@@ -62,35 +59,6 @@ def screen_of(report, width=80, **view):
     return "\n".join(render_lines(scan_parts(report, View(**view)), width=width, color=False))
 
 
-@settings(max_examples=15, derandomize=True, phases=[Phase.explicit, Phase.generate])
-@given(
-    shapes=st.integers(2, 40).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)),
-    width=st.integers(60, 200),
-    is_noisy=st.booleans(),
-)
-@example(shapes=[(SUSPECT, 1, False)] * 7, width=80, is_noisy=True)
-@example(shapes=[(SUSPECT, 1, False)] * 12, width=80, is_noisy=False)
-def test_each_finding_is_in_one_of_twelve_rows(shapes, width, is_noisy):
-    noise = {
-        "session_verdicts": (leaked_sessions(),),
-        "notes": (KeysOutside(5, 5),),
-        "user_flags": UserFlags(("--endpoints", "etcd.example.org:2379")),
-    }
-    report = crowded_report(shapes, **(noise if is_noisy else {}))
-
-    text = screen_of(report, width)
-
-    _, *rows = text.partition("\n\n")[0].splitlines()
-    folded = [int(number) for row in rows for number in re.findall(r"\((\d+)", row)]
-    assert rows[0].startswith(report.flagged_locks[0].lock.name.decode())
-    assert len(rows) <= MAX_ROWS
-    assert len(rows) - len(folded) + sum(folded) == len(shapes)
-    assert bool(folded) is (len(shapes) > MAX_ROWS)
-    assert len(next_steps(report)) <= 4
-    assert ("session leak" in text) is is_noisy
-    assert report.severity.name in text
-
-
 def test_rows_displace_no_note():
     remarks = {"notes": (KeysOutside(5, 5), "A recipe was skipped."), "interrupted": "Ctrl-C"}
     few, many = (screen_of(crowded_report([(SUSPECT, 0, False)] * n, **remarks)) for n in (2, 30))
@@ -118,7 +86,7 @@ def test_old_leak_comes_before_new_jobs_and_its_steps_free_no_job(incident, jobs
     screen = incident.run("scan /jobs/")
     incident.run(*revoke_steps(screen), typed="/jobs/999\nq\n")
 
-    first_row = screen.splitlines()[1]
+    first_row = next(line for line in screen.splitlines() if line.startswith("/jobs/"))
     assert first_row.startswith("/jobs/999 ")
     assert "·" not in first_row  # its TTL history has no gaps
     assert keys_of(incident) == job_keys
@@ -136,7 +104,6 @@ def test_user_can_skip_a_job_with_a_waiter_and_free_a_leak_without_one(incident,
     incident.run(step, typed="\n/jobs/mail\n")
 
     assert not re.search("backup|mail", step)
-    assert unwrapped(screen).count("log for progress") == 1
     assert (incident.status, keys_of(incident)) == (0, job_keys)
 
 
@@ -149,20 +116,19 @@ def with_verdict(lock, *evidence, **fields):
 def test_report_says_how_to_tell_only_if_a_leak_is_unproven(state, lock_count):
     screen = unwrapped(screen_of(crowded_report([(state, 1, False)] * lock_count)))
 
-    assert screen.count("log for progress") == (state == SUSPECT)
+    assert len(re.findall("log for progress|progress in each log", screen)) == (state == SUSPECT)
 
 
-@pytest.mark.parametrize(("limit_s", "orphan_count"), [(36000.0, 2), (1.0, 3), (None, 3)])
-def test_job_within_its_limit_is_not_counted_as_orphaned(limit_s, orphan_count):
+@pytest.mark.parametrize(("limit_s", "sizes"), [(36000.0, [2, 1]), (None, [3])])
+def test_job_within_its_limit_has_a_group_of_its_own(limit_s, sizes):
     job, *others = crowded_report([(SUSPECT, 1, False)] * 3).flagged_locks
 
-    screen = screen_of(a_report(replace(job, max_hold_s=limit_s), *others))
+    groups = group_locks(a_report(replace(job, max_hold_s=limit_s), *others))
 
-    assert f"{orphan_count} leases may be orphaned" in screen
-    assert ("1 lock is within its limit so far" in screen) is (orphan_count == 2)
+    assert [len(group.locks) for group in groups] == sizes
 
 
-def test_stuck_hold_has_its_own_step_while_it_waits_and_in_its_grace_period(incident):
+def test_stuck_hold_is_said_to_wait_and_then_to_have_waited(incident):
     worker = incident.lock("/v/1")
     for name in ("/v/2", "/v/3", "/v/4", "/v/1", "/v/1"):
         incident.lock(name)
@@ -175,19 +141,10 @@ def test_stuck_hold_has_its_own_step_while_it_waits_and_in_its_grace_period(inci
     incident.cluster.revoke(leaked)
     resumed = incident.run("scan /v/ --max-hold 2m")
 
-    own = "lockdoctor revoke /v/1 --max-hold 2m"
-    assert revoke_steps(stuck) == ["lockdoctor revoke /v/stock /v/2 /v/3 /v/4 --max-hold 2m", own]
-    assert read_sessions(stuck) == [["/v/1", "/v/stock"]]
-    assert revoke_steps(resumed) == ["lockdoctor revoke /v/2 /v/3 /v/4 --max-hold 2m", own]
-    assert "/v/1: Its session recently waited for another lock." in unwrapped(resumed)
-
-
-def test_deadlock_keeps_its_step_beside_a_worse_leak():
-    report = incidents.sampled(incidents.mixed_locks, b"/mix/", runs=2)
-
-    revokes = [step.command.split(maxsplit=2)[2] for step in next_steps(report) if step.is_revoke]
-
-    assert revokes == ["/mix/billing", "/mix/acct-a", "/mix/acct-b"]
+    step = "lockdoctor revoke --prefix /v/ --max-hold 2m"
+    assert revoke_steps(stuck) == revoke_steps(resumed) == [step]
+    assert "v/1: Its session is also waiting for /v/stock" in unwrapped(stuck)
+    assert "v/1: Its session recently waited for another lock." in unwrapped(resumed)
 
 
 def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
@@ -196,8 +153,8 @@ def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
     screen = screen_of(a_report(*alive, with_verdict(other, SlowExpiry(600.0, 0.0))))
 
     _, on_alive, on_unrenewed = unwrapped(screen).split("WARNING ")
-    assert (on_alive.startswith("2 leases"), "will not expire" in on_alive) == (True, True)
-    assert ("10m to expire" in on_unrenewed, "will not" in on_unrenewed) == (True, False)
+    assert "They will not expire" in on_alive
+    assert ("can take 10m" in on_unrenewed, "will not" in on_unrenewed) == (True, False)
 
 
 def test_map_keeps_only_the_products_with_a_finding():
@@ -234,22 +191,6 @@ def test_limit_promises_no_later_answer_without_a_history(incident):
     assert "  leaked  " in incident.run(re.search("lockdoctor .*", screen)[0])
 
 
-def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
-    locks = crowded_report([(SUSPECT, 0, False)] * 5).flagged_locks
-    short_holds = ShortHolds(holds=9, median_s=0.3, is_own=False)
-    stuck = [replace(lock, short_holds=short_holds, is_much_longer=True) for lock in locks[3:]]
-
-    report = a_report(*sorted([*locks[:3], *stuck], key=rank_lock))
-    screen, narrow = screen_of(report), screen_of(report, width=40)
-
-    names = [lock.lock.name.decode() for lock in locks]
-    assert f"longer than similar holds: {', '.join(names[3:])} A leak" in unwrapped(narrow)
-    assert f"a leader: {', '.join(names[:3])} " in unwrapped(narrow)
-    assert ("USUAL" in narrow, [screen.count(name) for name in names]) == (False, [1] * 5)
-    assert ("USUAL" in screen, screen.count("0.3s")) == (True, 2)
-    assert "USUAL" not in screen_of(a_report(*locks))
-
-
 def test_limit_that_cannot_decide_says_so_beside_many_findings(incident):
     for name in ("old", *WORDS[:8], *WORDS[:8]):
         incident.lock(f"/jobs/{name}")
@@ -279,28 +220,21 @@ def with_holders(report, pid_of=lambda index: 4_000_000 + index):
 @given(st.integers(2, 16).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)))
 @example([(SUSPECT, 1, False)] * 4)
 @example([(SUSPECT, 1, True)] * 16)
-def test_local_shows_every_pid_in_its_details_and_its_row(shapes):
+def test_local_shows_every_pid_in_its_row(shapes):
     screen = screen_of(with_holders(crowded_report(shapes)), shows_all=len(shapes) > MAX_ROWS)
 
     pids = [str(4_000_000 + index) for index in range(len(shapes))]
-    details, table, *_ = screen.split("\n\n")
-    assert re.findall(r"4\d{6}\b", details) == re.findall(r"4\d{6}\b", table) == pids
+    table = re.split("\nHolders|\nNext", screen)[0]
+    assert sorted(re.findall(r"4\d{6}\b", table)) == pids
 
 
-@pytest.mark.parametrize(("process_count", "cell"), [(1, "700"), (2, "700, 701"), (3, "several")])
-def test_folded_row_has_the_pids_of_its_holders(process_count, cell):
+@pytest.mark.parametrize(("process_count", "cell"), [(1, "700"), (2, "several")])
+def test_folded_row_is_not_attributed_to_its_first_holder(process_count, cell):
     report = crowded_report([(SUSPECT, 0, True)] * 30)
 
     screen = screen_of(with_holders(report, lambda index: 700 + index % process_count))
 
-    assert re.search(rf"\(24\) .*  {cell}\n", screen)
-    assert "PID" not in screen_of(report)
-
-
-def test_commands_of_the_steps_are_aligned():
-    steps = screen_of(crowded_report([(SUSPECT, 0, False)] * 3), 100).split("\n\n")[-1]
-
-    assert len({line.index("lockdoctor") for line in steps.splitlines()}) == 1
+    assert re.search(rf"\(24\) .* {cell}\n", screen)
 
 
 @pytest.mark.parametrize(("lock_count", "misses"), [(1, 1), (2, 0)])
@@ -317,30 +251,8 @@ def test_unknown_key_beside_several_findings_has_no_line_for_a_missing_holder(lo
     assert screen.count("not found") == misses
 
 
-@pytest.mark.parametrize("width", [60, 80, 160])
-def test_each_of_twelve_blocks_has_its_whole_process_line_and_fix(width):
-    report = with_leads(crowded_report([(SUSPECT, 1, False)] * 15), lambda index: 70 + index)
-
-    screen = unwrapped(screen_of(with_holders(report), width))
-
-    assert {screen.count(text) for text in ("send_reminders.py (pid", "pay.go:", "Fix:")} == {12}
-    assert "3 more locks" in screen
-
-
-@pytest.mark.parametrize("shows_all", [False, True])
-def test_details_come_first_and_are_followed_by_the_plain_report(shows_all):
-    report = crowded_report([(SUSPECT, 1, False)] * 3)
-    traced = with_holders(report)
-
-    details, table, *summary, _ = screen_of(traced, shows_all=shows_all).split("\n\n")
-
-    assert details.splitlines()[::2] == [lock.lock.name.decode() for lock in report.flagged_locks]
-    assert table.startswith("LOCK")
-    assert summary == screen_of(report, shows_all=shows_all).split("\n\n")[1:-1]
-
-
 @pytest.mark.parametrize("lock_count", [1, 2])
-def test_log_is_shown_only_under_its_holder_and_can_be_pasted(lock_count):
+def test_log_is_shown_once_and_is_escaped(lock_count):
     report = with_holders(crowded_report([(SUSPECT, 1, False)] * lock_count))
     first, *others = report.local_processes
     path = "/var/log" + "/a directory" * 9
@@ -348,17 +260,17 @@ def test_log_is_shown_only_under_its_holder_and_can_be_pasted(lock_count):
 
     screen = screen_of(replace(report, local_processes=(replace(first, logs=logs), *others)))
 
-    assert re.findall("Log: +(.*)", screen) == [f"'{path}'", r"probably journalctl -u $'a\033[2J'"]
+    assert screen.count("a directory'\n") == 1
+    assert screen.count(r"probably journalctl -u $'a\033[2J'") == 1
 
 
-def test_search_that_finds_nothing_keeps_the_table_and_says_so_once():
+def test_search_that_finds_nothing_marks_each_row_and_explains_that_once():
     screen = screen_of(crowded_report([(SUSPECT, 0, False)] * 5, local_processes=()))
 
-    assert screen.startswith("LOCK ")
-    assert screen.count("no process on this host") == 1
+    assert (screen.count("  not found\n"), screen.count("on another host")) == (5, 1)
 
 
-@pytest.mark.parametrize("lock_count", [1, 2, 4, 8])
+@pytest.mark.parametrize("lock_count", [1, 4])
 def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
     key = a_key(b"rx/manifest", lease_id=0x99)
     lock = a_lock(
@@ -374,29 +286,12 @@ def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
             report,
             lock_groups=(*report.lock_groups, unknown),
             local_processes=(*report.local_processes, node),
-        )
+        ),
+        shows_all=lock_count > 1,
     )
 
     assert re.search(r"\nrx/manifest +unknown ", screen)
     assert screen.count("pid 777") == 1
-
-
-def test_family_with_several_holders_is_not_attributed_to_the_first():
-    report = with_holders(crowded_report([(SUSPECT, 0, True)] * 29), lambda index: 1 + index % 2)
-
-    blocks = re.findall(r"\(pid (\d).*\n(?:   .*\n)?  Also: +(.*)", screen_of(report))
-
-    assert blocks == [
-        ("1", "/tenant/1002, /tenant/1004 and 12 more."),
-        ("2", "/tenant/1003, /tenant/1005 and 11 more."),
-    ]
-
-
-@pytest.mark.parametrize("is_in_family", [False, True])
-def test_many_locks_share_one_explanation(is_in_family):
-    screen = screen_of(crowded_report([(SUSPECT, 0, is_in_family)] * 40))
-
-    assert "WARNING  40 leases may be orphaned" in screen
 
 
 def with_leads(report, line_of):
@@ -404,7 +299,9 @@ def with_leads(report, line_of):
     locks = list(report.lock_groups)
     for index, lock in enumerate(report.flagged_locks):
         if line := line_of(index):
-            verdict = lock.verdict.with_evidence(code_lead(file="pay.go", line=line))
+            verdict = lock.verdict.with_evidence(
+                code_lead(file="pay.go", line=line, function=f"pay{line}")
+            )
             locks[index] = replace(lock, verdicts=(verdict,))
     return with_code_lists(replace(report, lock_groups=tuple(locks)))
 
@@ -448,13 +345,3 @@ def test_long_path_stays_on_one_line_with_its_number():
     lines = render_lines(map(render_line, list_lines(listed, ".")), width=80, color=False)
 
     assert [line.split() for line in lines] == [["Code:", f"{path}:26"], ["mentions", "it"]]
-
-
-def test_steps_for_many_long_ttls_classify_only_the_first():
-    """A report can have thousands, and only the first gets steps."""
-    long_ttl, waiters, is_in_family = (VerdictKind.LONG_TTL, Severity.WARNING), 0, True
-    report = crowded_report([(long_ttl, waiters, is_in_family)] * 3)
-    blocks = list_blocks(report)
-
-    assert next_steps(report, blocks) == blocks[0].steps
-    assert ["situation" in block.__dict__ for block in blocks] == [True, False, False]

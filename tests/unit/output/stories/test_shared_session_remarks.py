@@ -1,13 +1,13 @@
-"""The table of sessions under several findings, and the note on cycles of retries."""
+"""What a report of several findings says of shared sessions, and of cycles of retries."""
 
 import re
 from functools import partial
 
 import pytest
 
-from tests.support.commands.incident import read_sessions, revoke_steps, unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 
-CYCLE = "each session has queued for"
+CYCLE = "have queued for each other"
 
 
 def retry(incident, name, session):
@@ -32,10 +32,9 @@ def test_cycle_names_only_the_locks_that_it_waits_for_and_stays_blocking(inciden
 
     screen = incident.run("scan /l/")
 
-    assert sorted(read_sessions(screen)) == [["/l/a", "/l/b"], ["/l/b", "/l/a"], ["/l/job"]]
-    assert re.findall(rf"(\S+ and \S+): {CYCLE}", unwrapped(screen)) == ["/l/a and /l/b"]
-    assert re.findall(r"If (\S+) has leaked or is deadlocked", screen) == ["/l/a", "/l/b"]
-    assert "lockdoctor revoke /l/job" in revoke_steps(screen)
+    (group,) = (part for part in screen.split("\n\n") if CYCLE in unwrapped(part))
+    assert re.findall(r"^/l/\w+", group, re.MULTILINE) == ["/l/a", "/l/b"]
+    assert revoke_steps(screen) == ["lockdoctor revoke --prefix /l/"]
     assert "CRITICAL" not in screen
 
 
@@ -50,26 +49,26 @@ def test_step_for_one_lock_admits_a_deadlock_only_in_a_cycle(incident, replicas,
 
 
 @pytest.mark.usefixtures("replicas")
-def test_wait_in_one_direction_is_no_cycle_and_a_plain_holder_has_no_row(incident):
+def test_wait_in_one_direction_is_no_cycle(incident):
     screen = incident.run("scan /l/")
 
-    assert read_sessions(screen) == [["/l/a", "/l/b"], ["/l/job"]]
+    assert "l/a and l/job share a session" in screen.replace("/l/", "l/")
     assert "deadlock" not in screen
 
 
-def test_session_that_leads_has_a_row(incident):
+def test_session_that_leads_is_named(incident):
     leader = incident.lock("/l/a")
     incident.cluster.put(b"/l/election/%x" % leader, b"billing-1", leader)
     incident.lock("/l/b")
 
-    assert read_sessions(incident.run("scan /l/")) == [["/l/a"], ["/l/election (leads)"]]
+    assert "l/a also leads /l/election" in incident.run("scan /l/")
 
 
-def test_sessions_with_one_lock_each_have_no_table(incident):
+def test_sessions_with_one_lock_each_get_no_remark(incident):
     incident.lock("/l/a")
     incident.lock("/l/b")
 
-    assert "SESSION" not in incident.run("scan /l/")
+    assert "session" not in incident.run("scan /l/")
 
 
 def test_standing_deadlock_is_not_described_twice(incident):
@@ -79,32 +78,15 @@ def test_standing_deadlock_is_not_described_twice(incident):
 
     screen = incident.run("scan /l/")
 
-    assert "may be deadlocked" in screen
-    assert "SESSION" not in screen
+    assert screen.count("deadlocked") == 1
     assert CYCLE not in unwrapped(screen)
 
 
-def test_session_that_waits_behind_a_deadlock_has_a_row(incident):
+def test_session_that_waits_behind_a_deadlock_is_named(incident):
     first, second = incident.lock("/l/a"), incident.lock("/l/b")
     incident.lock("/l/b", first)
     incident.lock("/l/a", second)
     incident.lock("/l/a", incident.lock("/l/c"))
+    incident.lock("/l/c")
 
-    assert read_sessions(incident.run("scan /l/")) == [["/l/c", "/l/a"]]
-
-
-def test_long_names_are_not_cut(incident):
-    held, awaited = (f"/l/{letter * 45}" for letter in "ab")
-    incident.lock(awaited)
-    retry(incident, awaited, incident.lock(held))
-
-    assert read_sessions(incident.run("scan /l/")) == [[held], [f"queues for {awaited}"]]
-
-
-@pytest.mark.parametrize(("flag", "line_count"), [("", 6), ("--all", 20)])
-def test_long_list_is_counted_unless_all_is_given(incident, flag, line_count):
-    session = incident.cluster.session(15)
-    for number in range(20):
-        incident.lock(f"/l/{number}", session)
-
-    assert len(read_sessions(incident.run(f"scan /l/ {flag}"))) == line_count
+    assert "l/c: Its session is also waiting for /l/a" in unwrapped(incident.run("scan /l/"))
