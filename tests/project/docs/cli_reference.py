@@ -25,7 +25,7 @@ def markdown(pages: Iterable[ManPage]) -> str:
         INTRO,
         _table(
             ("command", "does"),
-            ((f"[{_name(p)}](#{'-'.join(p.words)})", p.summary) for p in commands),
+            ((f"[{_name(p)}](#{_name(p)})", p.summary) for p in commands if not p.words[1:]),
         ),
         *_options(program, ()),
         *_section(scan, topics),
@@ -53,22 +53,20 @@ def _section(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
 
 
 def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
-    """Yield a table per option group. Options that a topic describes are only named and linked."""
+    """Yield a table per option group, then one line that links the options described elsewhere."""
+    links = []
     for heading, records in page.options.items():
         topic = next((t for t in topics if heading in t.options), None)
         described = topic.options[heading] if topic else ()
-        own = [record for record in records if record not in described]
-        shared = [record for record in records if record in described]
-        if own and len(shared) == 1:  # a link would be as long as the row that it replaces
-            own, shared = list(records), []
-        if own:
+        if own := [record for record in records if record not in described]:
             rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in own)
             yield _table((heading, "meaning"), rows)
-        if topic and shared:
+        if topic and (shared := [record for record in records if record in described]):
             names = ", ".join(f"`{_flag(flags)}`" for flags, _ in shared)
             which = "all" if topic.is_topic and records == described else names
-            label = "Also" if own else f"{heading}:"
-            yield f"{label} {which} of [{_name(topic)}](#{_name(topic)}).\n"
+            links.append(f"{which} of [{_name(topic)}](#{_name(topic)})")
+    if links:
+        yield f"Shared options: {'; '.join(links)}.\n"
 
 
 def _table(heads: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
