@@ -51,7 +51,8 @@ CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
 QUICK = f"--window 0 --no-history {LONG}"
 CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
 """The minutes at which cron runs each check."""
-ALL_SUSPECT = r"{0:,} long holds"
+ALL_SUSPECT = r"{0:,} (long holds|leases may be orphaned)"  # --before may have the second wording
+ALL_LONG_TTL = r"{0:,} (long-ttl )?locks"
 NOT_STOPPED = r"(?s)^(?!.*stopped by).* lookups={0};"
 LATER = Path(__file__).with_name("later.py")
 SERVED = Path(__file__).with_name("served.py")
@@ -202,9 +203,9 @@ WORKS = {
         (1_000, 10_000),
         _locks,
         [
-            Job("snapshot", SNAPSHOT, "{0:,} locks"),
-            Job("--details", f"{SNAPSHOT} --details", "{0:,} locks"),
-            Job("--details --all", f"{SNAPSHOT} --details --all", "{0:,} locks"),
+            Job("snapshot", SNAPSHOT, ALL_LONG_TTL),
+            Job("--details", f"{SNAPSHOT} --details", ALL_LONG_TTL),
+            Job("--details --all", f"{SNAPSHOT} --details --all", ALL_LONG_TTL),
             Job("first check", CHECK, " findings={0};"),
             Job("next check", CHECK, " findings={0};"),
         ],

@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from tests.e2e.verdict_table.printed import list_commands, read_findings
 from tests.support.commands.scan import run_in_process
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
@@ -36,10 +37,10 @@ def running(binary, etcd_binary, directory):
 
 
 def list_stacks(screen):
-    """Return the functions of each lock's stacks."""
-    blocks = re.findall(r"(?m)^/\w+/(\w+)/1\n((?: .*\n)+)", screen)
+    """Return the functions of the stacks under each lock's row."""
+    blocks = re.findall(r"(?m)^/\w+/(\w+)/1  .*\n((?:  \S.*\n)*)", screen)
     return {
-        name: [re.findall(r"([\w.]+) \(\w+.go:", it) for it in re.findall(r"Stack: .*", block)]
+        name: [re.findall(r"([\w.]+) \(\w+.go:", stack) for stack in block.splitlines()]
         for name, block in blocks
     }
 
@@ -51,8 +52,8 @@ def test_printed_step_shows_each_job_on_a_shared_session_and_no_waiter(
     monkeypatch.setenv("COLUMNS", "200")
     with running(build("jobs"), etcd_binary, tmp_path) as scan:
         first = run_in_process(scan)
-        (step,) = re.findall(r"lockdoctor (scan .*--pprof .*)", first["stdout"])
-        second = run_in_process(shlex.split(step))
+        (step,) = (line for line in list_commands(first["stdout"]) if "--pprof" in line)
+        second = run_in_process(shlex.split(step)[1:])
 
     assert list_stacks(second["stdout"]) == {
         "stock": [["work", "count"]],
@@ -62,7 +63,7 @@ def test_printed_step_shows_each_job_on_a_shared_session_and_no_waiter(
         "vault": [],
         "dock": [],
     }
-    assert second["stdout"].count("may be working on another lock") == 4
+    assert second["stdout"].count("may be other work of that process") == 1
     assert "--pprof" not in second["stdout"]
     assert not re.search(r"(?i)no goroutine|not running|hung", second["stdout"])
     assert first["status"] == second["status"] == 1
@@ -76,7 +77,7 @@ def test_program_that_listens_but_lacks_pprof_gets_no_step(etcd_binary, tmp_path
     with running(build("jobs", source), etcd_binary, tmp_path) as scan:
         screen = run_in_process([*scan, "--source", str(source)])["stdout"]
 
-    assert "Holder:  jobs" in screen
+    assert {row["HOLDER"].partition("-")[0] for row in read_findings(screen).values()} == {"jobs"}
     assert "--pprof" not in screen
 
 
@@ -96,14 +97,12 @@ def test_inlined_closures_and_generic_methods_get_their_code_and_stack(
         scan = ["scan", "/plant/", "--endpoints", server.endpoint, "--source=."]
         screen = run_in_process([*scan, *(f"--{it}={info[it]}" for it in flags)])["stdout"]
 
-    # The leak also gets a Session line, if Go has collected by now.
-    block = r"/plant/(\w+)/1\n.*\n(?: +Session: .*\n)? +Code: +\S+ +(\w+)"
-    assert dict(re.findall(block, screen)) == {
+    assert dict(re.findall(r"(?m)^  /plant/(\w+)/1 +\S+ +(\w+)", screen)) == {
         "blend": "Blend",
         "age": "Age",
         "update": "Update",
     }
-    assert "Update  has returned without closing its session" in screen
+    assert re.search("Update +has returned without closing its session", screen)
     assert list_stacks(screen) == {
         "blend": [["work", "Blend.func1", "withVat", "Blend"]],
         "age": [["work", "Age.func1", "withVat", "Age"]],
