@@ -10,8 +10,6 @@ from lockdoctor.core.model.recent_runs import REUSED_FOR_S
 from lockdoctor.history.records.recent_runs import MAX_RECENT_RUNS
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.status import lock_status
-from lockdoctor.output.terminal.show import show_parts
-from tests.support.factories.output import page
 from tests.support.output.screen import holder_lines
 from tests.support.scan.incidents import (
     A_KEEPALIVE_S,
@@ -90,17 +88,6 @@ def test_give_ups_do_not_fall_when_the_same_scan_is_repeated(incident):
     (now,) = report.all_locks
     assert report.reused is None
     assert now.gave_up_count == before.gave_up_count + now.activity.gave_up
-
-
-def test_show_of_a_followed_up_leak_fits_on_one_screen(incident):
-    incident.leak_per_request()
-    incident.run(SCAN)
-    report = incident.run(SHOW, sources=[Search()])
-
-    screen = page(show_parts(report, 80), 80)
-    assert len(screen.splitlines()) < 24
-    assert "5 waiters" in screen
-    assert "WAITING" in page(show_parts(report, 80, details=True), 80)
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from lockdoctor.core.evidence.holds import ReleasedAfter
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.output.messages.all_clear import state_all_clear
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.scan.request import ScanMode
 from tests.support.factories.output import page
@@ -488,7 +489,8 @@ def test_scan_does_not_start_over_for_one_more_registration(scenario):
     report = scenario.run()
 
     assert scenario.cluster.now - report.started_at < 10  # one TTL of the old registration
-    assert [message.label for message in report_messages(report)] == ["OK"]
+    assert state_all_clear(report)
+    assert not list(report_messages(report))
 
 
 def test_registrations_are_no_all_clear_for_a_lock_that_was_not_sampled(scenario):

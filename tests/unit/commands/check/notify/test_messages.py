@@ -136,13 +136,14 @@ def test_lock_that_leaks_again_between_two_checks_is_open_since_its_new_hold(cro
     )
 
 
-def test_every_named_lock_has_its_command_and_no_step_is_a_narrower_scan():
+def test_every_alert_has_its_command_and_no_step_is_a_narrower_scan():
     names = [b"/my-lock/%c" % letter for letter in b"123456ghijklmn"]
     check = a_check_result(*(a_suspect(name, waiters=1) for name in names))
 
     body = format_mail(Recipient().receive(check)).body
 
-    assert len(set(revoke_steps(body))) == len(names) - 1  # the family's sixth is only counted
+    targets = [step.split()[2] for step in revoke_steps(body)]
+    assert targets == ["/my-lock/1", "--prefix", *(name.decode() for name in names[6:])]
     assert re.findall(r"lockdoctor scan (\S+)", body) == ["/my-lock/"]
 
 
@@ -154,7 +155,8 @@ def test_every_lock_can_be_shown_before_its_revoke(format_text):
     body = format_text(Recipient().receive(check)).body
 
     commands = re.findall(r"lockdoctor (show|revoke) (\S+)", body)
-    assert commands == [(verb, name.decode()) for name in names for verb in ("show", "revoke")]
+    first, _, *others = ([(verb, name.decode()) for verb in ("show", "revoke")] for name in names)
+    assert commands == [*first, ("revoke", "--prefix"), *(it for pair in others for it in pair)]
 
 
 def test_every_destination_names_a_known_holder():
@@ -216,10 +218,10 @@ def test_briefly_listed_lock_with_a_known_holder_has_no_revoke_without_its_log()
 
     body = format_mail(Recipient().receive(check)).body
 
-    assert re.findall(r"holder's log|lockdoctor revoke", body) == [
+    assert re.findall(r"holder's log|lockdoctor revoke /", body) == [
         "holder's log",
-        "lockdoctor revoke",
-    ] * len(names)
+        "lockdoctor revoke /",
+    ] * (len(names) - 1)  # the family's second lock has only the step that asks about each
 
 
 def restart_advice(cron, *leases):
