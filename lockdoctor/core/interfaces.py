@@ -314,6 +314,9 @@ class KeyWriter(Protocol):
             None if the key does not exist, or that revision has been compacted.
         """
 
+    async def may_delete(self, key: bytes) -> bool:
+        """Return False if etcd says that this user may not delete a key. It changes nothing."""
+
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
         """Delete keys in a guarded write. Their leases, and any other keys on them, remain."""
 

@@ -10,23 +10,47 @@ from collections.abc import Iterator, Sequence
 
 from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.evidence.processes import describe_dropped
-from lockdoctor.core.formatting import brief_name, count, display_name, duration, safe
+from lockdoctor.core.formatting import brief_name, count, display_name, duration
 from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.write_policy.facts import Role
 from lockdoctor.core.write_policy.reasons import NotOverLimit
-from lockdoctor.output.messages.findings import HOW_TO_TELL, RECENTLY_WAITED, join_names
 from lockdoctor.output.status import LEAKED
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import ApprovedHold, Doubt, RevokePlan, Target
 
 MAX_NAMES = 10
+MAX_PARTNERS = 2
 
 TWO_HOLDERS = "If the holder is still working, the lock has two holders."
-ANY_TWO_HOLDERS = "If a holder is still working, its lock has two holders."
-RESTART_IF_NEEDED = "If the process opens no other, or its job carries on, restart it."
-BOTH_JOBS_RUN = "If it is a deadlock, both jobs then run at once."
+BOTH_JOBS_RUN = "In a real deadlock, both jobs would run at once."
+STOPS_HALFWAY = (
+    "In a deadlock, end one job. It stops halfway, and what it has written stays, so choose one"
+    " that has written nothing or is retried. Fewer keys does not mean safer."
+)
 LOOKS_DROPPED = (
     "A job that releases by the lease's ID or context, or locks for life, looks the same."
 )
+RESTART = "If the process opens no new one, restart it and lose its other work."
+MAY_NEED_SESSION = "If the process needs it for other locks, use --how release."
+FOR_DEADLOCK = "Try the cycle's other locks, or restart a holder and lose its work."
+SAID_ONCE = frozenset(
+    {
+        TWO_HOLDERS,
+        BOTH_JOBS_RUN,
+        STOPS_HALFWAY,
+        LOOKS_DROPPED,
+        RESTART,
+        MAY_NEED_SESSION,
+        FOR_DEADLOCK,
+    }
+)
+"""The cautions that are the same for every lock, so that a dialog shows each only once."""
+
+_MARKS = {
+    **dict.fromkeys((Role.WAIT, Role.SELF_WAIT), " (waiting)"),
+    **dict.fromkeys((Role.HOLD, Role.HEALTHY_HOLD), " (holds its lock)"),
+    Role.LEADER: " (leads)",
+}
 
 _HEALTHY_USES = {Doubt.LEADER: "a healthy leader", Doubt.LONG_JOB: "a long job"}
 
@@ -41,7 +65,7 @@ _KIND_DOUBTS = {
 
 _USE_DOUBTS = {
     Doubt.MAY_HAVE_WAITED: "It may be a key in a queue, so its age may include waiting.",
-    Doubt.JUST_UNBLOCKED: RECENTLY_WAITED,
+    Doubt.JUST_UNBLOCKED: "Its session recently waited for another lock.",
     Doubt.STILL_WORKING: (
         "It may still be in use: its client may be paused, cut off, or one that never renews."
     ),
@@ -49,53 +73,32 @@ _USE_DOUBTS = {
 
 
 def list_holders(targets: Sequence[Target], *, is_alone: bool = True) -> Iterator[str]:
-    """Name each known process once. With `is_alone`, no other target is on the screen."""
+    """Name each known process once, with its logs. With `is_alone`, no other target is shown."""
     by_process = defaultdict(list)
     for target in targets:
         if target.process:
-            by_process[safe(target.process)].append(target)
+            by_process[target.process].append(target)
     for process, own in by_process.items():
-        yield f"Holder: {process}" if is_alone else f"Holder of {_name_targets(own)}: {process}"
+        yield f"Holder: {process}" if is_alone else f"Holder of {name_targets(own)}: {process}"
+        yield from (f"Log: {log}" for log in own[0].logs)
 
 
-def list_dropped(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
-    """Say which holders have dropped their Session. Only the plan's first one gets the caution."""
-    dropped = [target for target in targets if target.is_dropped and target.frees_lock]
-    if not dropped:
-        return
-    names = _name_targets(dropped)
-    subject = f"Each holder of {names}" if dropped[1:] else f"The holder of {names}"
-    if not targets[1:]:
-        subject = safe(dropped[0].process or subject)
-    yield f"{subject} {describe_dropped(holds_lock=True)}"
-    planned = (*plan.targets, *plan.offered)
-    if dropped[0] is next(it for it in planned if it.is_dropped and it.frees_lock):
-        yield LOOKS_DROPPED
+def describe_key(key: bytes, role: Role) -> str:
+    """Return a key's name, and what its session does with it."""
+    return display_name(key) + _MARKS.get(role, "")
 
 
-def list_process_facts(targets: Sequence[Target]) -> Iterator[str]:
-    """Yield each log of the targets' processes once, and warn if one would get its lock again."""
-    logs = {log: safe(target.process or "") for target in targets for log in target.logs}
-    has_one_process = len(set(logs.values())) == 1
-    for log, process in logs.items():
-        yield f"Log: {log}" if has_one_process else f"Log of {process}: {log}"
-    for target in targets:
-        if target.own_waiters:
-            waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
-            name = format_target_name(target)
-            yield f"The holder of {name} also has the next {waiters}, so it gets the lock again."
-
-
-def _name_targets(targets: Sequence[Target]) -> str:
+def name_targets(targets: Sequence[Target]) -> str:
+    """List the targets' locks, and count the keyless leases."""
     names = [format_target_name(target) for target in targets if target.approved_holds]
     keyless = len(targets) - len(names)
     return format_names([*names, count(keyless, "keyless lease")] if keyless else names)
 
 
-def format_names(names: Sequence[str]) -> str:
-    """List up to MAX_NAMES names, and count the rest."""
-    more = f" and {len(names) - MAX_NAMES:,} more" if names[MAX_NAMES:] else ""
-    return ", ".join(names[:MAX_NAMES]) + more
+def format_names(names: Sequence[str], limit: int = MAX_NAMES) -> str:
+    """List the first names, and count the rest."""
+    more = f" and {len(names) - limit:,} more" if names[limit:] else ""
+    return ", ".join(names[:limit]) + more
 
 
 def list_healthy_uses(targets: Sequence[Target]) -> Iterator[str]:
@@ -104,23 +107,39 @@ def list_healthy_uses(targets: Sequence[Target]) -> Iterator[str]:
     doubts = {doubt for hold in holds for doubt in hold.doubts}
     if uses := [text for doubt, text in _HEALTHY_USES.items() if doubt in doubts]:
         text = f"{'A holder' if holds[1:] else 'It'} may be {' or '.join(uses)}."
-        yield f"{text} {HOW_TO_TELL}" if Doubt.LONG_JOB in doubts else text
+        check = " Check the holder's log for progress, though a job can be quiet."
+        yield text + check if Doubt.LONG_JOB in doubts else text
 
 
-def list_doubts(targets: Sequence[Target], *, is_alone: bool = True) -> Iterator[str]:
+def list_doubts(
+    targets: Sequence[Target], *, is_alone: bool = True, has_room: bool = True
+) -> Iterator[str]:
     """
-    Yield what sets each hold apart: at most one doubt about its kind, and one about its use.
+    Yield what sets each hold apart: one doubt about its kind, one about its use, and its process.
 
     Each sentence comes once, after the names of its locks unless only one lock is on the screen.
+
+    Args:
+        has_room: False beside a choice of writes, which leaves room only for the process.
     """
     holds = [(hold, target) for target in targets for hold in target.approved_holds]
     names = defaultdict(list)
     for hold, target in holds:
-        for doubts in (_list_kind_doubts(hold), _list_use_doubts(hold, target)):
-            if sentence := next(doubts, None):
-                names[sentence].append(display_name(hold.lock.name))
+        doubts = next(_list_kind_doubts(hold), ""), next(_list_use_doubts(hold, target), "")
+        for sentence in filter(None, (*(doubts if has_room else ()), *_list_process_facts(target))):
+            names[sentence].append(display_name(hold.lock.name))
     for sentence, own in names.items():
         yield sentence if is_alone and not holds[1:] else f"{format_names(own)}: {sentence}"
+    if any(target.is_dropped and target.frees_lock for target in targets):
+        yield LOOKS_DROPPED
+
+
+def _list_process_facts(target: Target) -> Iterator[str]:
+    if target.is_dropped and target.frees_lock:
+        yield f"Its holder {describe_dropped(holds_lock=True)}"
+    if target.own_waiters:
+        waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
+        yield f"Its holder also has the next {waiters}, so it gets the lock again."
 
 
 def _list_kind_doubts(hold: ApprovedHold) -> Iterator[str]:
@@ -161,7 +180,7 @@ def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
 def describe_cycle(target: Target) -> str:
     """Return the sentence that names the other locks of a target's cycle, if it is in one."""
     if others := _list_partners(target):
-        return f"It is in a cycle of waits with {join_names(others)}."
+        return f"It is in a cycle of waits with {format_names(others, MAX_PARTNERS)}."
     if not target.cycle:
         return ""
     if any(hold.status == "deadlock" for hold in target.approved_holds):
@@ -175,53 +194,54 @@ def _list_partners(target: Target) -> list[str]:
 
 
 def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
-    """Yield what the writes do to their clients, with each kind of write once."""
-    holders = [target for target in targets if target.frees_lock]
-    has_one_write = len({target.action for target in holders}) == 1
-    if holders and has_one_write:
-        yield _describe_write(holders, plan)
-    elif holders:
-        ends = any(target.action is Action.REVOKE for target in holders)
-        yield ("Each revoke also ends its session. " if ends else "") + ANY_TWO_HOLDERS
+    """Yield the sentences on what the writes do to their clients, with each kind of write once."""
+    if holders := [target for target in targets if target.frees_lock]:
+        yield from _describe_write(holders, plan)
+        # Warn even if the holder has exited: its child process may still be working, as with
+        # `etcdctl lock NAME COMMAND`.
+        if any(not target.cycle for target in holders):
+            yield TWO_HOLDERS
+        if any(target.cycle and target.action is not Action.REVOKE for target in holders):
+            yield BOTH_JOBS_RUN
     if any(target.approved_holds and not target.frees_lock for target in targets):
         yield "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
     if keyless := [it for it in targets if not (it.approved_holds or it.is_dropped)]:
-        # The selected ones gave up on a lock and stayed open, or are over max_idle_session.
-        may_be_pool = keyless[1:] and any(target.needs_answer for target in keyless)
-        yield ("They may be a pool. " if may_be_pool else "") + _describe_keyless(keyless)
+        yield _describe_keyless(keyless)
 
 
-def _describe_write(holders: Sequence[Target], plan: RevokePlan) -> str:
-    """Describe a write that frees locks, and what goes wrong if they are still in use."""
+def _describe_write(holders: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
+    """Describe a write that frees locks."""
     first, noun = holders[0], name_session(holders)
     its = "each holder's" if holders[1:] else "its"
-    # Warn even if the holder has exited: its child process may still be working, as with `etcdctl
-    # lock NAME COMMAND`.
-    harm = ANY_TWO_HOLDERS if holders[1:] else TWO_HOLDERS
-    is_in_cycle = any(target.cycle for target in holders)
-    if first.action is Action.QUARANTINE:
-        text = f"This deletes only {its} key, after {duration(plan.quarantine_s)}."
-        return f"{text} {BOTH_JOBS_RUN if is_in_cycle else f'--undo keeps it until then. {harm}'}"
-    if first.action is Action.RELEASE:
-        return f"This deletes only {its} key. {BOTH_JOBS_RUN if is_in_cycle else harm}"
     is_shared = any(target.is_session_shared for target in holders)
-    if is_shared or is_in_cycle or first.follows_waits:
-        end = f"This ends {its} {'shared ' if is_shared else ''}{noun}. {RESTART_IF_NEEDED}"
-        return end if is_in_cycle else f"{end} {harm}"
-    # A shared session's very first hold looks like the only one that it will ever have.
-    is_first_hold = any(it.needs_proof and not it.has_exited for it in holders)
-    hint = " If the process needs it for other locks, use --how release." if is_first_hold else ""
-    return f"This also ends {its} {noun}.{hint} {harm}"
+    if len({target.action for target in holders}) > 1:
+        yield "Each revoke also ends its session."
+    elif first.action is Action.QUARANTINE:
+        yield f"This deletes only {its} key, after {duration(plan.quarantine_s)}."
+        if not first.cycle:  # a cycle's own cautions leave no room
+            yield "--undo keeps it until then."
+    elif first.action is Action.RELEASE:
+        yield f"This deletes only {its} key."
+    elif is_shared or first.follows_waits or any(target.cycle for target in holders):
+        yield f"This ends {its} {'shared ' if is_shared else ''}{noun}."
+        yield RESTART
+    else:
+        yield f"This also ends {its} {noun}."
+        # A shared session's very first hold looks like the only one that it will ever have.
+        if any(target.needs_proof and not target.has_exited for target in holders):
+            yield MAY_NEED_SESSION
 
 
 def _describe_keyless(targets: Sequence[Target]) -> str:
     if not targets[1:]:
-        return "If its process still uses this session, it will need a restart."
+        return "If its process still uses it, it will need a restart."
     if len({target.process for target in targets}) == 1 and targets[0].process:
-        return "If the process still uses one of these sessions, it will need a restart."
+        return "If it still uses one, it will need a restart."
+    # The selected ones gave up on a lock and stayed open, or are over max_idle_session.
+    pool = "They may be a pool. " if any(target.needs_answer for target in targets) else ""
     return (
-        "A keyless lease may be another service's idle session, and that service would then need a"
-        " restart. Use --pid to select only one process's leases."
+        f"{pool}A keyless lease may be another service's idle session, and that service would then"
+        " need a restart. Use --pid to select only one process's leases."
     )
 
 

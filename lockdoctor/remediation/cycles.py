@@ -54,9 +54,9 @@ class CycleFinder:
     async def find(self, reports: Iterable[LockReport]) -> CycleSearch:
         """Return the cycle that any of one session's holds is in, or why that is not known."""
         results = [await self._search(report) for report in reports if can_deadlock(report.lock)]
-        found = [result.holders for result in results if isinstance(result, CycleFound)]
-        if found:
-            return CycleFound({name: key for holders in found for name, key in holders.items()})
+        if found := [result for result in results if isinstance(result, CycleFound)]:
+            holders = {**cycle.holders for cycle in found}
+            return CycleFound(holders, {*cycle.waits for cycle in found})
         return next(filter(None, results), None)
 
     async def _search(self, report: LockReport) -> CycleSearch:
@@ -197,5 +197,6 @@ def _select_cycle(queues: Iterable[Queue], lock: Lock) -> CycleFound | None:
     others = (Queue(it.lock, set(it.sessions) - {it.lock.keys[0].lease_id}) for it in queues)
     for cycle in find_cycles(others):
         if lock.id in cycle.locks:
-            return CycleFound({wait.lock.name: wait.lock.keys[0] for wait in cycle.waits})
+            holders = {wait.lock.name: wait.lock.keys[0] for wait in cycle.waits}
+            return CycleFound(holders, {(wait.waiter, wait.lock.name) for wait in cycle.waits})
     return None

@@ -6,6 +6,7 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGapReason
+from lockdoctor.core.formatting import count
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
@@ -22,8 +23,8 @@ from lockdoctor.core.locks.leases import (
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.write_policy.facts import LeaseFacts, OtherKey, Role
-from lockdoctor.core.write_policy.reasons import CycleNeedsHow, KeysUnseen
+from lockdoctor.core.write_policy.facts import CycleFound, LeaseFacts, OtherKey, Role
+from lockdoctor.core.write_policy.reasons import KeysUnseen
 from lockdoctor.core.write_policy.request import Caller
 from lockdoctor.core.write_policy.write import find_obstacle
 from lockdoctor.errors import AccessDeniedError
@@ -33,14 +34,13 @@ from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     describe_source_gaps,
     is_source_gap,
-    recall_lease_holder,
 )
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import RemediationContext, read_keys, read_lease
 from lockdoctor.remediation.cycles import CycleFinder
+from lockdoctor.remediation.holders import HolderIndex
 from lockdoctor.remediation.lease_use import HoldHistory, RoleReader
-from lockdoctor.remediation.old_holders import HolderIndex
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
     approve_candidate,
@@ -49,6 +49,7 @@ from lockdoctor.remediation.plan.approval import (
 from lockdoctor.remediation.plan.candidates import Candidate
 from lockdoctor.remediation.plan.model import (
     MAX_UNCOUNTED_REFUSALS,
+    CycleSide,
     Refusal,
     RevokePlan,
     Selection,
@@ -144,6 +145,7 @@ class _Planner:
         self._history = HoldHistory(context.cluster)
         self._cycles = CycleFinder(context, report, selection)
         self._roles = RoleReader(context, report, policy)
+        self._sides: dict[LeaseId, CycleSide] = {}
 
     async def plan(
         self, candidate: Candidate, lease: Sample | FailedSample | None
@@ -168,10 +170,10 @@ class _Planner:
         planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
         if not isinstance(planned, Target):
             return planned
-        if isinstance(planned.question, CycleNeedsHow) and planned.alternative is None:
-            planned = replace(planned, other_victim=await self._find_other_victim(planned))
         if selection.caller is Caller.PROMPT:
             planned = replace(planned, is_dropped=candidate.is_dropped)
+            if isinstance(fresh.cycle, CycleFound):
+                planned = await self._add_sides(planned, fresh.cycle)
         return _add_holder(planned, report, candidate, self._holders)
 
     async def _add_cycle(self, candidate: Candidate, fresh: FreshSamples) -> FreshSamples:
@@ -183,31 +185,60 @@ class _Planner:
         held = (key.queued.report for key in candidate.contenders if key.queued.is_holder)
         return replace(fresh, cycle=await self._cycles.find(held))
 
-    async def _find_other_victim(self, target: Target) -> bytes | None:
-        """Return the cycle's other lock, if its question would offer to end its session."""
-        others = [(name, key) for name, key in target.cycle.items() if key not in target.holds]
+    async def _add_sides(self, target: Target, cycle: CycleFound) -> Target:
+        """Add each session of a target's cycle, and the other lock that a question may point to."""
+        sessions = dict.fromkeys(key.lease_id for key in cycle.holders.values())
+        for session in sessions:
+            if session not in self._sides:
+                self._sides[session] = await self._read_side(session, cycle)
+        sides = tuple(self._sides[session] for session in sessions)
         # Replicas that all serve requests for each other's locks form one large cycle. To name one
         # of its locks would be a guess, and that may be a healthy job's.
-        if len(others) != 1:
-            return None
-        ((name, key),) = others
+        name, *more = (
+            name for name, key in cycle.holders.items() if key.lease_id != target.lease_id
+        )
         scanned = (report for report in self._report.lock_groups if report.lock.name == name)
-        is_declared = self._policy.settings_for(name).declaring_tables
-        if (
-            is_declared
-            or has_leader_word(name)
-            or not all(report.has_finding for report in scanned)
-        ):
-            return None
-        attached = list_attached_keys(await read_lease(self._context.cluster, key.lease_id))
-        if key.key not in attached or len(attached) > self._selection.max_keys:
-            return None
+        is_victim = (
+            self._sides[cycle.holders[name].lease_id].may_end
+            and not (more or self._sides[target.lease_id].holds[1:])
+            and not (self._policy.settings_for(name).declaring_tables or has_leader_word(name))
+            and all(report.has_finding for report in scanned)
+        )
+        return replace(target, sides=sides, other_victim=name if is_victim else None)
+
+    async def _read_side(self, session: LeaseId, cycle: CycleFound) -> CycleSide:
+        holds = {name: key.key for name, key in cycle.holders.items() if key.lease_id == session}
+        awaited = sorted(name for waiter, name in cycle.waits if waiter == session)
+        waits = (
+            waited_s
+            for report in self._report.lock_groups
+            if report.lock.name in awaited
+            for key, waited_s in zip(report.lock.waiters, report.waited_s, strict=False)
+            if key.lease_id == session
+        )
+        side = CycleSide(
+            holds=tuple(holds),
+            waits_for=tuple(awaited),
+            waited_s=max(waits, default=0.0),
+            process=self._holders.name_process(session),
+            logs=self._holders.list_logs(session),
+        )
+        attached = list_attached_keys(await read_lease(self._context.cluster, session))
+        if len(attached) > self._selection.max_keys:
+            return replace(side, unread=f"{count(len(attached), 'key')} in all")
         with contextlib.suppress(AccessDeniedError):
-            roles = (await self._roles.read_others(attached, [key.key]))[1]
-            keys = tuple(OtherKey(other, False, role) for other, role in roles.items())
-            lease = LeaseFacts(key_count=len(attached), other_keys=keys)
-            return None if find_obstacle(lease, self._selection) else name
-        return None
+            if {*holds.values()}.issubset(attached):
+                keys, roles = await self._roles.read_others(attached, holds.values())
+                others = tuple(OtherKey(key, False, role) for key, role in roles.items())
+                lease = LeaseFacts(key_count=len(attached), other_keys=others)
+                queues = {name: queue_of_key(keys[name], self._context.recipes) for name in keys}
+                shown = {
+                    key: role for key, role in roles.items() if queues[key].name not in awaited
+                }
+                return replace(
+                    side, others=shown, may_end=not find_obstacle(lease, self._selection)
+                )
+        return replace(side, unread="keys that could not be read")
 
     async def _read_again(
         self, candidate: Candidate, lease: Sample | FailedSample | None
@@ -256,21 +287,19 @@ def _add_holder(
     target: Target, report: Report, candidate: Candidate, holders: HolderIndex
 ) -> Target:
     """Return a target with what the scan knows about its holder's process."""
-    other = target.alternative
-    target = replace(
+    other, lease_id = target.alternative, candidate.lease_id
+    may_end_session = other is not None or target.follows_waits
+    return replace(
         target,
         alternative=other and _add_holder(other, report, candidate, holders),
-        process=_name_holder(report, candidate, holders),
-        logs=tuple(line.text for line in holders.list_logs(candidate.lease_id)),
+        process=holders.name_process(lease_id) or _read_claimed_holder(candidate),
+        logs=holders.list_logs(lease_id),
+        other_work=holders.list_other_work(lease_id) if may_end_session else (),
         own_waiters=_count_own_waiters(report, candidate),
     )
-    return replace(target, work=holders.find_work(target))
 
 
-def _name_holder(report: Report, candidate: Candidate, holders: HolderIndex) -> str | None:
-    lease_id = candidate.lease_id
-    if process := holders.name_process(lease_id) or recall_lease_holder(report, lease_id):
-        return process
+def _read_claimed_holder(candidate: Candidate) -> str | None:
     for queued in (contender.queued for contender in candidate.contenders):
         lock = queued.report.lock
         if queued.key == lock.holder and (claimed := read_holder_name(lock)):

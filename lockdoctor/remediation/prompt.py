@@ -15,9 +15,9 @@ from lockdoctor.remediation.plan.model import RevokePlan, Target
 from lockdoctor.remediation.questions import (
     QUIT_WORDS,
     SKIP_WORDS,
+    Dialog,
     EndSession,
     Question,
-    build_question,
     group_targets,
     typable_name,
 )
@@ -53,7 +53,7 @@ def confirm_plan(
     One question covers all selected targets; offered ones are asked about separately. All questions
     come before the first write, so Ctrl-C at any of them changes nothing.
     """
-    groups = group_targets(plan)
+    groups, dialog = group_targets(plan), Dialog(plan, end_session)
     confirmed: list[Target] = []
     if groups[1:]:
         prompts.write("\nNothing changes until the last answer. q skips the remaining questions.\n")
@@ -66,7 +66,7 @@ def confirm_plan(
                 f"\n{number}Skipping {name}: a run frees one lock of a cycle. Scan again.\n"
             )
             continue
-        answer = ask(build_question(group, plan, end_session, number), answers, prompts)
+        answer = ask(dialog.build_question(group, number), answers, prompts)
         if answer is Answer.SKIP_REST:
             break
         if answer is Answer.CONFIRM:

@@ -1,23 +1,24 @@
 """
 The questions that `revoke` asks about a plan.
 
-A question has at most six lines at 100 columns, besides its list of keys and the line for the
-answer. What applies to several questions is in the plan above them.
+A question has at most six lines at 100 columns, besides its lists and the line for the answer. A
+caution that applies to several questions appears only in the first.
 """
 
 import textwrap
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from lockdoctor.core.formatting import (
+    brief_name,
     count,
     display_name,
     duration,
     lease_name,
     lower_bound,
     printable,
-    safe,
 )
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import hex_id
@@ -26,28 +27,29 @@ from lockdoctor.core.write_policy.reasons import CycleNeedsHow, NeedsHow
 from lockdoctor.output.terminal.table import list_shared_directories
 from lockdoctor.remediation.cautions import (
     BOTH_JOBS_RUN,
-    RESTART_IF_NEEDED,
+    FOR_DEADLOCK,
+    RESTART,
+    SAID_ONCE,
+    STOPS_HALFWAY,
     describe_cycle,
+    describe_key,
+    format_names,
     list_doubts,
-    list_dropped,
     list_effects,
     list_holders,
 )
+from lockdoctor.remediation.cycle_table import describe_sides, format_sides
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
-from lockdoctor.remediation.plan.model import RevokePlan, Target
+from lockdoctor.remediation.plan.model import CycleSide, RevokePlan, Target
 from lockdoctor.runtime.terminal import terminal_width
 
 MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
 
-SKIP_WORDS, QUIT_WORDS = ("", "n", "no"), ("q", "quit")
+MAX_LISTED_WORK = 3
 
-_MARKS = {
-    **dict.fromkeys((Role.WAIT, Role.SELF_WAIT), " (waiting)"),
-    **dict.fromkeys((Role.HOLD, Role.HEALTHY_HOLD), " (holds its lock)"),
-    Role.LEADER: " (leads)",
-}
+SKIP_WORDS, QUIT_WORDS = ("", "n", "no"), ("q", "quit")
 
 type EndSession = Callable[[bytes], str | None]
 """Returns the command that ends the session of a named lock, if there is one."""
@@ -79,9 +81,13 @@ def group_targets(plan: RevokePlan) -> list[Sequence[Target]]:
             by_verdict[target.verdict].append(target)
     selected = [target for target in plan.targets if target.approved_holds or not target.process]
     together = [target for target in selected if not target.cycle]
-    in_cycles = ([target] for target in selected if target.cycle)
-    locks = ([target] for target in plan.offered if target.approved_holds)
-    groups = (together, *in_cycles, *locks, *_group_by_process(plan), *by_verdict.values())
+    alone = [it for it in selected if it.cycle] + [it for it in plan.offered if it.approved_holds]
+    # The questions about one cycle follow each other, under its table.
+    by_cycle = defaultdict(list)
+    for target in alone:
+        by_cycle[frozenset(target.cycle) or target.holds].append([target])
+    locks = chain.from_iterable(by_cycle.values())
+    groups = (together, *locks, *_group_by_process(plan), *by_verdict.values())
     return [group for group in groups if group]
 
 
@@ -100,32 +106,91 @@ def _group_by_process(plan: RevokePlan) -> Iterator[list[Target]]:
         yield from (surest, [target for target in targets if target.lease_id not in leases])
 
 
-def build_question(
-    targets: Sequence[Target], plan: RevokePlan, end_session: EndSession, number: str = ""
-) -> Question:
-    """Build the question about some targets, which asks for a word, a name, an ID or a number."""
-    first = targets[0]
-    lines = [_wrap(number + _build_heading(targets))]
-    if not (targets[1:] or first.is_dropped):  # the sentence on a dropped one names its process
-        lines += map(_wrap, list_holders(targets))
-    lines += map(_wrap, list_dropped(targets, plan))
-    if first.question:
-        words = [first.question.words[action] for action in first.question.list_actions()]
-        lines += _describe_choices(first, first.question, end_session)
-        typed = " or ".join(words) if words[1:] else f"{words[0]} to delete only its key"
-        return Question(_end(lines, typed), words[0], revoke_answer="".join(words[1:]))
-    if not targets[1:]:
-        lines += map(_wrap, list_doubts(targets))
-    lines += map(_wrap, list_effects(targets, plan))
-    if not targets[1:] and first.action is Action.REVOKE:
-        lines += _list_other_keys(first)
-    lock = typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
-    if targets[1:] or not (lock or first.lease_id):
-        return Question(_end(lines, f"{len(targets)} to confirm"), str(len(targets)))
-    short = _list_short_names(first, plan)
-    if not lock:
-        return Question(_end(lines, "the lease ID to confirm"), hex_id(first.lease_id), short)
-    return Question(_end(lines, "the lock name to confirm"), lock, short)
+class Dialog:
+    """Builds the questions about one plan, and remembers what the earlier ones have said."""
+
+    def __init__(self, plan: RevokePlan, end_session: EndSession) -> None:
+        self._plan = plan
+        self._end_session = end_session
+        self._said: set[str] = set()
+        self._last: Target | None = None
+
+    def build_question(self, targets: Sequence[Target], number: str = "") -> Question:
+        """Build the question about some targets. It asks for a word, a name, an ID or a number."""
+        first = targets[0]
+        lines = [*self._introduce_cycle(first), *self._describe(targets, number)]
+        self._last = first
+        if first.question:
+            words = [first.question.words[action] for action in first.question.list_actions()]
+            lines += self._describe_choices(first, first.question)
+            typed = " or ".join(words[::-1]) if words[1:] else f"{words[0]} to delete only its key"
+            return Question(_end(lines, typed), words[0], revoke_answer="".join(words[1:]))
+        if not targets[1:] and first.action is Action.REVOKE:
+            lines += _list_losses(first, first.sides)
+        lock = typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
+        if targets[1:] or not (lock or first.lease_id):
+            return Question(_end(lines, f"{len(targets)} to confirm"), str(len(targets)))
+        short = _list_short_names(first, self._plan)
+        if not lock:
+            return Question(_end(lines, "the lease ID to confirm"), hex_id(first.lease_id), short)
+        return Question(_end(lines, "the lock name to confirm"), lock, short)
+
+    def _say(self, *sentences: str, label: str = "") -> list[str]:
+        """Return a paragraph without the cautions that were already shown; [] if none is left."""
+        new = [sentence for sentence in sentences if sentence and sentence not in self._said]
+        self._said |= SAID_ONCE.intersection(new)
+        return [_wrap(" ".join(new), label)] if new else []
+
+    def _introduce_cycle(self, target: Target) -> Iterator[str]:
+        """Yield every side of a target's cycle, unless the previous question has shown them."""
+        if target.sides and not (self._last and self._last.sides == target.sides):
+            yield from (_wrap(describe_sides(target.sides)), "")
+            yield from (*format_sides(target.sides, terminal_width()), "")
+        is_choice = target.question and (target.alternative or target.other_victim)
+        if target.sides and (is_choice or target.action is Action.REVOKE):
+            yield from (f"{text}\n" for text in self._say(STOPS_HALFWAY))
+
+    def _describe(self, targets: Sequence[Target], number: str) -> Iterator[str]:
+        """Yield what is asked, what is known of the holder, and what a plain confirmation does."""
+        first = targets[0]
+        heading = number + _build_heading(targets, self._last)
+        effects = () if first.question else list_effects(targets, self._plan)
+        if not any(target.approved_holds for target in targets):
+            yield from self._say(heading, *effects)
+            return
+        yield _wrap(heading)
+        # The plan describes several targets, and a cycle's table names the holder.
+        if not targets[1:]:
+            yield from () if first.sides else list_holders(targets)
+            yield from self._say(*list_doubts(targets, has_room=not first.question))
+        yield from self._say(*effects)
+
+    def _describe_choices(self, target: Target, question: NeedsHow) -> Iterator[str]:
+        """Yield each write that a person may choose, with what goes wrong if it is wrong."""
+        is_cycle = isinstance(question, CycleNeedsHow)
+        if target.alternative:
+            width = max(map(len, question.words.values()))
+            release, revoke = (f"  {word:<{width}}  " for word in question.words.values())
+            harm = BOTH_JOBS_RUN if is_cycle else "If it is a leader, there may then be two."
+            yield from self._say("End its session.", RESTART, label=revoke)
+            yield from _list_losses(target.alternative, target.sides, " " * len(revoke))
+            yield from self._say("Delete only its key.", harm, label=release)
+            return
+        why = target.obstacle.sentence() if target.obstacle else ""
+        if not is_cycle:
+            yield _wrap(
+                f"If it is a leader, skip this and restart it: there may then be two. {why}"
+            )
+            return
+        skip = (why, "If it is a deadlock, skip this.", BOTH_JOBS_RUN)
+        if command := target.other_victim and self._end_session(target.other_victim):
+            is_retried = target.approved_holds[0].status != "deadlock"
+            stuck = "retrying" if is_retried else "waiting"
+            yield from self._say(*skip, f"Only if both logs show these jobs {stuck}:")
+            yield f"  {command}"
+        else:
+            advice = target.obstacle.find_way_out().advice if target.obstacle else ""
+            yield from self._say(*skip, advice, FOR_DEADLOCK)
 
 
 def _end(lines: Sequence[str], typed: str) -> str:
@@ -143,29 +208,17 @@ def _wrap(text: str, label: str = "") -> str:
     )
 
 
-def _is_dropped_keyless(target: Target) -> bool:
-    return target.is_dropped and not target.approved_holds
-
-
-def _build_heading(targets: Sequence[Target]) -> str:
+def _build_heading(targets: Sequence[Target], previous: Target | None) -> str:
     actions = {target.action for target in targets}
     verb = "Free" if Action.RELEASE in actions else targets[0].action.value.capitalize()
-    first = targets[0]
-    if _is_dropped_keyless(first):
-        which = f"{len(targets):,} sessions" if targets[1:] else "session"
-        return (
-            f"Revoke the {which} that {safe(first.process or '')} has dropped?"
-            f" It cannot call Close on {'them' if targets[1:] else 'it'}."
-        )
+    first, statuses = targets[0], ", ".join(sorted(set(map(target_status, targets))))
+    if not any(target.approved_holds for target in targets):
+        return _build_keyless_heading(targets, previous, statuses)
     if targets[1:]:
-        statuses = ", ".join(sorted(set(map(target_status, targets))))
-        if any(target.approved_holds for target in targets):
-            noun = "lease" if verb == "Revoke" else "target"
-            return f"{verb} {count(len(targets), noun)} ({statuses})?"
-        is_one_process = first.process and len({target.process for target in targets}) == 1
-        whose = f" that {safe(first.process or '')} keeps alive" if is_one_process else ""
-        return f"{verb} {count(len(targets), 'keyless lease')} ({statuses}){whose}?"
-    facts = [target_status(first)]
+        return (
+            f"{verb} {count(len(targets), 'lease' if verb == 'Revoke' else 'target')} ({statuses})?"
+        )
+    facts = [statuses]
     # Several locks of one session each have their own time, which the plan's table shows.
     if first.held_at_least_s and not first.approved_holds[1:]:
         facts.append(f"held {lower_bound(first.held_at_least_s)}")
@@ -174,48 +227,39 @@ def _build_heading(targets: Sequence[Target]) -> str:
         facts.append(f"limit {duration(limit_s)}")
     elif first.usual_length:
         facts.append(first.usual_length)
-    elif first.approved_holds:
+    if not typable_name(first.approved_holds[0].lock.name):
         facts.append(lease_name(first.lease_id))
     heading = f"{verb} {format_target_name(first)} ({', '.join(facts)})?"
-    if first.approved_holds and first.approved_holds[0].is_named_like_leader and first.question:
+    if first.question and first.approved_holds[0].is_named_like_leader:
         heading += " It is named like a leader."
-    return f"{heading} {describe_cycle(first)}".rstrip()
+    return heading if first.sides else f"{heading} {describe_cycle(first)}".rstrip()
 
 
-def _describe_choices(target: Target, question: NeedsHow, end_session: EndSession) -> Iterator[str]:
-    """Yield each write that a person may choose, with what goes wrong if it is the wrong one."""
-    is_cycle = isinstance(question, CycleNeedsHow)
-    if target.alternative:
-        width = max(map(len, question.words.values()))
-        release, revoke = (f"  {word:<{width}}  " for word in question.words.values())
-        harm = BOTH_JOBS_RUN if is_cycle else "If it is a leader, there may then be two."
-        yield _wrap(f"Delete only its key. {harm}", release)
-        yield _wrap(f"End its session. {RESTART_IF_NEEDED}", revoke)
-        yield from _list_other_keys(target.alternative, " " * len(revoke))
-        return
-    why = target.obstacle.sentence() if target.obstacle else ""
-    if not is_cycle:
-        yield _wrap(f"If it is a leader, skip this and restart it: there may then be two. {why}")
-        return
-    text = f"If it is a deadlock, skip this: both jobs would run at once. {why}"
-    if command := target.other_victim and end_session(target.other_victim):
-        is_retried = target.approved_holds[0].status != "deadlock"
-        stuck = "retrying" if is_retried else "waiting"
-        yield _wrap(f"{text} Only if both logs show these jobs {stuck}:")
-        yield f"  {command}"
-    else:
-        advice = target.obstacle.find_way_out().advice if target.obstacle else ""
-        text = f"{text} {advice}".rstrip()
-        yield _wrap(f"{text} Try the cycle's other locks, or restart a holder and lose its work.")
+def _build_keyless_heading(
+    targets: Sequence[Target], previous: Target | None, statuses: str
+) -> str:
+    first, process = targets[0], targets[0].process
+    if first.is_dropped:
+        which, them = (f"{len(targets):,} sessions", "them") if targets[1:] else ("session", "it")
+        return f"Revoke the {which} that {process} has dropped? It cannot call Close on {them}."
+    if not targets[1:]:
+        whose = f", which {process} keeps alive" if process else ""
+        return f"Revoke {format_target_name(first)} ({statuses}){whose}?"
+    if previous and previous.is_dropped and not previous.frees_lock and previous.process == process:
+        return f"Revoke {len(targets):,} more, which may be too new to tell?"
+    whose = f" that {process} keeps alive" if process else ""
+    return f"Revoke {count(len(targets), 'keyless lease')} ({statuses}){whose}?"
 
 
-def _list_other_keys(target: Target, indent: str = "") -> Iterator[str]:
-    """Yield the keys that go with a session, and what it does with each."""
-    if target.others:
+def _list_losses(target: Target, sides: Sequence[CycleSide], indent: str = "") -> Iterator[str]:
+    """Yield what a restart would interrupt, and the session's keys that no table has shown."""
+    if work := format_names(list(map(brief_name, target.other_work)), MAX_LISTED_WORK):
+        yield _wrap(work, f"{indent}A restart would stop: ")
+    shown = {*side.others for side in sides}.union(target.waits if sides else ())
+    if keys := [key.key for key in target.others if key.key not in shown]:
         yield f"{indent}This also deletes:"
-    for key in target.others:
-        mark = _MARKS.get(target.roles.get(key.key, Role.OTHER), "")
-        yield f"{indent}  {display_name(key.key)}{mark}"
+    for key in keys:
+        yield f"{indent}  {describe_key(key, target.roles.get(key, Role.OTHER))}"
 
 
 def _list_short_names(target: Target, plan: RevokePlan) -> list[str]:

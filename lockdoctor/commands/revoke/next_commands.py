@@ -6,7 +6,7 @@ command shows its own plan and asks for confirmation. It never selects a key tha
 """
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +34,7 @@ from lockdoctor.output.messages.suggested_commands import (
     scan_command,
     show_name_command,
 )
-from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan
+from lockdoctor.remediation.plan.model import ApprovedHold, Refusal, RevokePlan
 
 MAX_NAMED_KEYS = 10
 """The maximum number of keys that one suggested command names."""
@@ -112,28 +112,10 @@ class RevokeSuggestions(Struct, frozen=True):
             return self._build_revoke({**_NO_OTHER_TARGETS, **changes}, [name])
         return self._build_revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
 
-    def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
-        """Yield commands that select the locks that this run left alone, by status or by key."""
-        suggested = [lock for lock in left_alone if lock.may_be_suggested and not lock.is_in_cycle]
-        # Suggest --verdict only if every lock that it would select is safe to suggest. Otherwise
-        # the command might select a leader too.
-        is_status_safe = all(lock.may_be_suggested for lock in left_alone if lock.has_selector)
-        if by_status := [lock for lock in suggested if lock.has_selector and is_status_safe]:
-            flags: Flags = {"--verdict": sorted({lock.status for lock in by_status})}
-            yield self._build_revoke(flags, count=len(by_status))
-        others = (lock for lock in suggested if not (lock.has_selector and is_status_safe))
-        if named := [lock for lock in others if len(lock.key) <= MAX_NAME_BYTES][:MAX_NAMED_KEYS]:
-            names = {lock.key: None if self.flags.force else _find_name(lock) for lock in named}
-            keys = [key for key, name in names.items() if name is None]
-            flags = {"--lock-key": keys, **reasons.PROMPT_FLAGS}
-            yield self._build_revoke(flags, list(filter(None, names.values())), count=len(named))
-
-    def ask_about_cycle(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
-        """Yield a command for each lock in a cycle. Any may be a job, so none keeps --force."""
-        for lock in left_alone[:MAX_NAMED_KEYS]:
-            if lock.may_be_suggested and lock.is_in_cycle and (name := _find_name(lock)):
-                flags = {"--force": None, **reasons.PROMPT_FLAGS}
-                yield self._build_revoke(flags, [name])
+    def ask_about(self, count: int) -> str:
+        """Return this command as one that asks about each of `count` locks. Any may be a job."""
+        flags = {**reasons.PROMPT_FLAGS, "--force": None, "--whole-prefix": None}
+        return self._build_revoke(flags, count=count)
 
     def inspect_as_lock(self, refusal: Refusal) -> str | None:
         """Return the `show` command that gives a verdict on a named key of unknown kind."""
@@ -186,7 +168,8 @@ class RevokeSuggestions(Struct, frozen=True):
 
         This run's --kind and limit flags are repeated only if they would apply to the same keys.
         """
-        user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+        user_flags = self.user_flags.without("--journal")
+        flags = self._pick_flags((*_HISTORY_FLAGS, "--local"))
         is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
         if last and all(prefix.startswith(last.prefixes) for prefix in plan.prefixes):
             limits: dict[str, Any] = {**last.limit_flags}
@@ -258,7 +241,7 @@ def parse_lock_keys(flags: RevokeFlags) -> list[bytes]:
     return [*map(os.fsencode, flags.lock_key), *in_hex]
 
 
-def _find_name(target: LeftAlone | Refusal) -> bytes | None:
+def _find_name(target: Refusal) -> bytes | None:
     """Return the lock's name if it is a valid argument that selects only the target's key."""
     name = target.lock
     return name if name is not None and target.is_sole_holder and is_nameable(name) else None

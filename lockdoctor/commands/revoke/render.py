@@ -1,15 +1,14 @@
 """Render the terminal output of `revoke`: the plan, results, summary, verification and undo."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
 from typing import NamedTuple
 
 from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.commands.revoke.next_commands import MAX_NAMED_KEYS, RevokeSuggestions
-from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.evidence.coverage import Part, gap_text
 from lockdoctor.core.evidence.holds import ABANDONED_WAITER
 from lockdoctor.core.formatting import (
     JSON_HINT,
@@ -31,7 +30,6 @@ from lockdoctor.core.write_policy.reasons import (
     NotFlagged,
 )
 from lockdoctor.output.lock_facts import format_waiters
-from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text
 from lockdoctor.output.messages.steps import Step
@@ -50,13 +48,13 @@ from lockdoctor.output.terminal.table import (
 )
 from lockdoctor.remediation.cautions import (
     describe_cycle,
+    format_names,
     list_doubts,
-    list_dropped,
     list_effects,
     list_healthy_uses,
     list_holders,
-    list_process_facts,
     name_session,
+    name_targets,
 )
 from lockdoctor.remediation.messages import (
     describe_action_result,
@@ -68,7 +66,6 @@ from lockdoctor.remediation.messages import (
     hold_status,
     target_status,
 )
-from lockdoctor.remediation.old_holders import describe_restart
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.messages import (
     RESULT_MESSAGES,
@@ -125,39 +122,36 @@ def render_revoke_plan(
     together = [target for group in shared for target in group if target.approved_holds]
     unasked = together if will_prompt else targets
     is_alone = not targets[1:]
-    if targets:
-        overview: RenderableType = _build_table(targets, plan)
-    else:
-        overview = Text(_explain_empty_plan(plan, commands), style="bold")
-    hidden_refusals = plan.refused[MAX_REFUSALS:]
-    unread_notes = (*map(gap_text, plan.coverage_gaps), *plan.process_notes)
+    # A question about a process's sessions counts them, and their IDs mean nothing to the user.
+    rows = [it for it in targets if it.approved_holds or not (will_prompt and it.process)]
+    overview: list[RenderableType] = [_build_table(rows, plan)] if rows else []
+    doubts = (*list_doubts(unasked, is_alone=is_alone), *list_healthy_uses(targets))
+    effects = list_effects(
+        [] if will_prompt else [it for it in targets if not it.alternative], plan
+    )
     # Blocks are separated by a blank line, and empty blocks are dropped.
     blocks: list[Sequence[RenderableType]] = [
         list(_render_alarms(plan)),
-        [overview, *_render_usual_lengths(unasked)],
+        overview if targets else [Text(_explain_empty_plan(plan, commands), style="bold")],
         [
             *map(Text, list_holders(unasked, is_alone=is_alone)),
-            *map(Text, list_dropped(() if will_prompt else targets, plan)),
-            *map(Text, list_process_facts(targets)),
             *(part for target in targets for part in _render_other_keys(target, unasked)),
             *_render_kept_keys(targets),
         ],
-        [
-            Text(doubt, style="yellow")
-            for doubt in (*list_doubts(unasked, is_alone=is_alone), *list_healthy_uses(targets))
-        ],
+        [Text(doubt, style="yellow") for doubt in doubts],
         [Text(f"{format_target_name(it)}: {describe_cycle(it)}") for it in unasked if it.cycle],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
-        [Text(and_more(len(hidden_refusals), "more refusal", JSON_HINT))]
-        if hidden_refusals
+        [Text(and_more(len(plan.refused) - MAX_REFUSALS, "more refusal", JSON_HINT))]
+        if plan.refused[MAX_REFUSALS:]
         else [],
         list(_render_left_alone(plan, commands)),
-        list(_render_left_out(plan, commands)),
+        [
+            *_render_left_out(plan, commands),
+            *(() if will_prompt and targets else map(Text, _list_spared_sessions(plan, commands))),
+        ],
         [Text(plan.reuse_note)] if plan.reuse_note else [],
-        [Text(f"Not read: {note}") for note in unread_notes],
-        []
-        if will_prompt
-        else list(map(Text, list_effects([it for it in targets if not it.alternative], plan))),
+        list(map(Text, _list_unread(plan))),
+        [Text(text)] if (text := " ".join(effects)) else [],
     ]
     for index, block in enumerate(filter(None, blocks)):
         if index:
@@ -165,11 +159,16 @@ def render_revoke_plan(
         yield from block
 
 
-def _render_usual_lengths(targets: Sequence[Target]) -> Parts:
-    """Render how long the locks are usually held, in the words of the prompt."""
-    for length in dict.fromkeys(target.usual_length for target in targets if target.usual_length):
-        names = [format_target_name(target) for target in targets if target.usual_length == length]
-        yield Text(f"Hold time of {join_names(names)}: {length}.")
+def _list_unread(plan: RevokePlan) -> Iterator[str]:
+    """Yield what the scan left out. Keys that are probably data only qualify an empty plan."""
+    is_empty = not (plan.targets or plan.offered)
+    if plan.unclassified and is_empty:
+        keys = count(plan.unclassified, "leased key")
+        yield f"Skipped {keys} of unknown kind. For a lock, run `revoke KEY --kind lock`."
+    for gap in plan.coverage_gaps:
+        if is_empty or gap.is_failure or gap.what not in {Part.KEYS, Part.KEYS_WITHOUT_LEASE}:
+            yield f"Not read: {gap_text(gap)}"
+    yield from (f"Not read: {note}" for note in plan.process_notes)
 
 
 def _render_alarms(plan: RevokePlan) -> Parts:
@@ -189,9 +188,7 @@ def _render_alarms(plan: RevokePlan) -> Parts:
 
 def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
     """Return the message for a plan without targets, with the most specific reason available."""
-    in_grace = any(isinstance(lock.reason, InGracePeriod) for lock in plan.left_alone)
-    is_protected = in_grace or (commands.flags.whole_prefix and plan.left_alone)
-    if plan.refused or plan.too_young or is_protected:
+    if plan.refused or plan.too_young or plan.left_alone:  # the reasons follow
         return "Nothing to revoke."
     if commands.flags.from_plan is not None:
         return "Nothing to revoke: the plan is empty."
@@ -202,14 +199,9 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
         return f"Nothing to revoke: {empty_prefix_text(plan.prefixes[0])}."
     if commands.flags.verdict:
         return "Nothing to revoke: --verdict selects no lock."
-    if any(lock.status == LEAKED or lock.is_in_cycle for lock in plan.left_alone):
-        return "Nothing to revoke: a prefix alone selects none of these locks."
-    if plan.left_alone:
-        return "Nothing to revoke: no lock is a confirmed leak."
     unknown = f" ({plan.undetermined:,} unknown: too few samples)" if plan.undetermined else ""
-    scope = (
-        f" under {join_names(list(map(display_name, plan.prefixes)))}" if any(plan.prefixes) else ""
-    )
+    names = format_names(list(map(display_name, plan.prefixes)))
+    scope = f" under {names}" if any(plan.prefixes) else ""
     return f"Nothing to revoke: no lock{scope} is leaked, blocking or suspect{unknown}."
 
 
@@ -370,7 +362,7 @@ def _render_refusal(refusal: Refusal, commands: RevokeSuggestions) -> Parts:
 
 
 def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
-    """Render the locks with findings that were not selected, and the commands that select them."""
+    """Render the flagged locks that were not selected, and the command that asks about them."""
     locks = plan.left_alone
     if not locks:
         return
@@ -378,52 +370,42 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
     for lock in locks[:MAX_NAMED_KEYS]:
         # If the only reason is the status, the sentence would just repeat it.
         why = "" if type(lock.reason) is NotFlagged else f": {lock.reason.sentence()}"
-        if lock.is_presumed_leader:
-            why = why or ": Its name suggests a leader."
         yield indented(f"{display_name(lock.lock)} ({lock.status}){why}")
     if locks[MAX_NAMED_KEYS:]:
         yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))
-    if lines := list(commands.include_left_alone(locks)):
-        which = "them" if locks[1:] else "it"
-        is_all = all(lock.may_be_suggested and not lock.is_in_cycle for lock in locks)
-        yield Text(f"To revoke {which if is_all else 'some of them'}:")
-        yield from (NoWrapText(f"  {line}") for line in lines)
-    if lines := list(commands.ask_about_cycle(locks)):
-        yield Text("If a lock in the cycle has leaked:")
-        yield from (NoWrapText(f"  {line}") for line in lines)
+    # A worker that has just resumed needs only time.
+    asked = [lock for lock in locks if lock.is_asked]
+    if any(not isinstance(lock.reason, InGracePeriod) for lock in asked):
+        hint = " (a script needs --verdict)" if any(lock.has_selector for lock in asked) else ""
+        yield Text(f"To be asked about each flagged lock, run this on a terminal{hint}:")
+        yield NoWrapText(f"  {commands.ask_about(len(plan.targets) + len(asked))}")
 
 
 def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
     """Render how many keys and targets the selection left out, and how to add them."""
     selected = len(plan.targets) + len(plan.offered) + len(plan.refused) + plan.beyond_most
-    if plan.unclassified:
-        keys = count(plan.unclassified, "leased key")
-        yield Text(f"Skipped {keys} of unknown kind. For a lock, run `revoke KEY --kind lock`.")
     if plan.too_young:
         yield Text(f"Skipped {count(plan.too_young, 'lock')} held for less than --min-held.")
     if plan.beyond_most:
         yield Text(f"--max leaves out {plan.beyond_most:,} more. To include them:")
         yield NoWrapText(f"  {commands.raise_max(selected)}")
-    yield from _render_spared_sessions(plan, commands)
 
 
-def _render_spared_sessions(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
-    """Render how many keyless leases --sessions did not select, and why."""
+def _list_spared_sessions(plan: RevokePlan, commands: RevokeSuggestions) -> Iterator[str]:
+    """Yield how many keyless leases --sessions did not select, and why."""
+    flags = commands.flags
     if plan.used_sessions:
-        yield Text(f"Left alone: {count(plan.used_sessions, 'lease')} that had a key just now.")
+        yield f"Left {count(plan.used_sessions, 'lease')} that had a key just now."
     if plan.kept_sessions:
+        whose = "a process" if flags.local or flags.pid[1:] else "the process"
         sessions = count(plan.kept_sessions, "session")
-        whose = "a process" if commands.flags.local or commands.flags.pid[1:] else "the process"
-        yield Text(f"Left alone: {sessions} that {whose} still has, as a pool would.")
-    if others := plan.idle_sessions - plan.used_sessions - plan.kept_sessions:
-        leases = count(others, "keyless lease")
-        # Without --pid, no command is suggested: each may be another service's idle session.
-        # Only a person is asked about all of a process's leases. A script also skips some of those.
-        if commands.flags.pid and commands.flags.is_interactive:
-            yield Text(f"Left alone: {leases} of other processes.")
-        else:
-            yield Text(f"Left alone: {leases} that may belong to a session pool.")
-            yield Text("To be asked about one process's leases, use --pid on a terminal.")
+        yield f"Left {sessions} that {whose} still has, as a pool would."
+    others = plan.idle_sessions - plan.used_sessions - plan.kept_sessions
+    # Without --pid, no command is suggested: each may be another service's idle session.
+    # A person with --pid is asked about all of that process's leases, but a script skips some.
+    if others and not (flags.pid and flags.is_interactive):
+        yield f"Left {count(others, 'keyless lease')} that may belong to a session pool."
+        yield "To be asked about one process's leases, use --pid on a terminal."
 
 
 def render_target_result(
@@ -454,17 +436,19 @@ def render_target_result(
             continue
         sentence = describe_new_holder(queue, target, is_named=len(result.queues) > 1)
         yield indented(sentence) if is_named else Text(sentence)
-    if is_kept and target.lease_id and not target.has_exited:
-        noun = name_session([target])
-        yield Text(f"The old holder's {noun} stays open, since it may serve other locks.")
     if result.undo_until is not None and result.entry_id is not None:
         yield NoWrapText(f"  To undo it:  {commands.undo(result.entry_id)}")
 
 
-def is_summed_up(result: ActionResult[Target], plan: RevokePlan) -> bool:
-    """Return whether, after a prompt, a result is only counted: one of many revoked sessions."""
+def is_summed_up(result: ActionResult[Target], plan: RevokePlan, *, has_prompted: bool) -> bool:
+    """
+    Return whether a result is left to the summary, because there may be a thousand like it.
+
+    That is a target for which no write was sent or, after a prompt, a revoked session.
+    """
     is_revoked = result.result is Result.DONE and not result.unrecorded
-    return is_revoked and not result.target.approved_holds and len(plan.targets) > 1
+    is_counted = has_prompted and is_revoked and not result.target.approved_holds
+    return (is_counted or result.entry_id is None) and len(plan.targets) > 1
 
 
 def render_handovers(handovers: Sequence[Handover], plan: RevokePlan, stopped: str | None) -> Parts:
@@ -513,17 +497,23 @@ def render_revoke_summary(
     plan = report.plan
     totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)
     totals["not attempted"] = len(plan.targets) - len(report.results)
-    if summed_up := sum(is_summed_up(it, plan) for it in report.results) if has_prompted else 0:
-        yield Text(f"Revoked {count(summed_up, 'lease')} (see `{commands.journal()}`).")
-    if len(plan.targets) > max(1, summed_up) or totals["not attempted"]:
+    summed_up = [it for it in report.results if is_summed_up(it, plan, has_prompted=has_prompted)]
+    by_cause = defaultdict(list)
+    for result in (result for result in summed_up if result.entry_id is None):
+        by_cause[describe_action_result(result), result.result].append(result.target)
+    for (text, outcome), targets in by_cause.items():
+        yield Text.assemble((f"{name_targets(targets)}: ", "bold"), (text, RESULT_STYLES[outcome]))
+    sessions = list(_list_spared_sessions(plan, commands)) if has_prompted else []
+    if revoked := sum(result.entry_id is not None for result in summed_up):
+        sessions.insert(0, f"Revoked {count(revoked, 'lease')} (see `{commands.journal()}`).")
+    if sessions:
+        yield Text(" ".join(sessions))
+    if len(plan.targets) > max(1, revoked) or totals["not attempted"]:
         # Unary plus drops the zero counts from a Counter.
         counts = ", ".join(f"{total:,} {result_text}" for result_text, total in (+totals).items())
         yield Text(f"\n{count(len(plan.targets), 'target')}: {counts}.", style="bold")
     if report.stopped and totals["not attempted"]:
         yield Text(f"Stopped early: {format_failure(report.stopped).rstrip('.')}.", style="yellow")
-    if restart := list(describe_restart(report.results)):
-        yield Text(restart[0], style="bold")
-        yield from map(indented, restart[1:])
     touches_locks = any(result.target.approved_holds for result in report.results)
     steps = list(_list_keyless_lease_steps(report, commands))
     if touches_locks and plan.prefixes and commands.flags.verify_s is None:
@@ -537,17 +527,14 @@ def render_revoke_summary(
 def _list_keyless_lease_steps(
     report: RemediationReport, commands: RevokeSuggestions
 ) -> Iterator[Step]:
-    """Yield a step for each lease that was left keyless. No later scan links it to its lock."""
-    left = (result.target for result in report.results if result.leaves_keyless_lease)
+    """Yield a step if the only target's lease was left keyless. No scan links it to its lock."""
+    if len(report.results) != 1 or not report.results[0].leaves_keyless_lease:
+        return
+    target = report.results[0].target
     # A session that has queued for another lock is in use, although it has no key right now.
-    idle = (it for it in left if not (it.has_exited or it.cycle or it.approved_holds[0].queued_for))
-    for target in islice(idle, MAX_NAMED_KEYS):
-        noun = name_session([target])
-        which = (
-            f"the {noun} of {format_target_name(target)}" if report.results[1:] else f"that {noun}"
-        )
+    if not (target.has_exited or target.cycle or target.approved_holds[0].queued_for):
         command = commands.revoke_keyless_lease(target.lease_id)
-        yield Step(f"If {which} has leaked too", command, "asks first")
+        yield Step(f"If its {name_session([target])} has leaked too", command, "asks first")
 
 
 def render_verification(report: RemediationReport) -> Parts:

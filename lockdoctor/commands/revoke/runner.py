@@ -37,6 +37,7 @@ from lockdoctor.commands.revoke.selection import (
     validate_flags,
 )
 from lockdoctor.config.user_flags import build_user_flags, format_limit_flags
+from lockdoctor.core.evidence.coverage import Part, reason_text
 from lockdoctor.core.formatting import display_name, duration
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Result
@@ -45,7 +46,13 @@ from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
-from lockdoctor.errors import ClusterError, ConfigError, NotFoundError, OutputError
+from lockdoctor.errors import (
+    AccessDeniedError,
+    ClusterError,
+    ConfigError,
+    NotFoundError,
+    OutputError,
+)
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import PLAN as PLAN_FILE
 from lockdoctor.files.inputs import read_text
@@ -53,7 +60,7 @@ from lockdoctor.files.safe_writes import PLAN, check_output_path, write_file
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.output.messages.run_notes import note_text, similar_prefix_text
 from lockdoctor.remediation.bootstrap import RemediationRunner
-from lockdoctor.remediation.context import RemediationContext
+from lockdoctor.remediation.context import RemediationContext, require_write_access
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.history_update import ReleaseRecorder
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
@@ -187,8 +194,16 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
     for note in report.notes:
         if isinstance(note, UnmatchedTable) or note in setup.config.warnings:
             print_message(note_text(note))
-    if report.similar_prefixes and not (plan.targets or plan.offered):
+    if plan.targets or plan.offered:
+        return plan
+    if report.similar_prefixes:
         raise NotFoundError(" ".join(map(similar_prefix_text, report.similar_prefixes)))
+    for gap in report.coverage_gaps if selection.sessions else ():
+        if gap.what is Part.LEASE_LIST:
+            why = reason_text(gap.why).rstrip(".")
+            raise AccessDeniedError(
+                f"--sessions needs the list of leases: {why}. {NOTHING_CHANGED}"
+            )
     return plan
 
 
@@ -251,13 +266,10 @@ def _confirm_and_execute(
     if flags.plan is not None:
         write_file(flags.plan, PLAN, partial(write_plan_file, plan), mode=PLAN_FILE_MODE)
     if not run.is_json:
-        parts = render_revoke_plan(plan, run.commands, will_prompt=run.will_prompt)
-        heading = render_plan_heading(
-            flags.cluster, run.setup.settings, run.setup.config.shown_file
-        )
-        write_rendered([heading, *parts], "the plan")
+        _print_plan(run, plan)
     offered = plan.offered
     if run.will_prompt and (plan.targets or offered):
+        run.runner.run_read_only(partial(require_write_access, plan))
         plan = confirm_plan(plan, sys.stdin, sys.stderr, run.commands.end_session)
         if not plan.targets:
             return ExitStatus.FINDINGS
@@ -280,6 +292,16 @@ def _confirm_and_execute(
         if (run.will_prompt or run.executes_without_prompt) and is_refused
         else ExitStatus.NOTHING_FOUND
     )
+
+
+def _print_plan(run: _RevokeRun, plan: RevokePlan) -> None:
+    parts = list(render_revoke_plan(plan, run.commands, will_prompt=run.will_prompt))
+    heading = render_plan_heading(
+        run.flags.cluster, run.setup.settings, run.setup.config.shown_file
+    )
+    if not parts:  # the first question brings its own blank line
+        heading.rstrip()
+    write_rendered([heading, *parts], "the plan")
 
 
 def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_prefixes: bool) -> str:
@@ -347,7 +369,7 @@ async def _execute_and_verify(
 
     def on_result(result: ActionResult[Target]) -> None:
         results.append(result)
-        if not (run.will_prompt and is_summed_up(result, plan)):
+        if not is_summed_up(result, plan, has_prompted=run.will_prompt):
             _print(run, render_target_result(result, plan, commands, will_watch=will_watch))
         # Report each result on stderr as well. The JSON document is printed only at the end, and
         # not at all after a second Ctrl-C.

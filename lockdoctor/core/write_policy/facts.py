@@ -6,7 +6,7 @@ key's stall over its suspected leak, and `LeaseFacts` depends on the selected ke
 """
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -62,6 +62,8 @@ class CycleFound(Struct, frozen=True):
 
     holders: Mapping[bytes, LockKey]
     """The holder of each lock in the cycle, by name, even if the lock was not scanned."""
+    waits: Collection[tuple[LeaseId, bytes]] = ()
+    """Each session of the cycle, with the name of a lock that it has waited for."""
 
 
 type CycleSearch = CycleFound | CycleUnchecked | None

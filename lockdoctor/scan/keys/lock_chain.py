@@ -36,8 +36,8 @@ async def follow_lock_chain(
     # If a read is denied, return the queues that were reached until then.
     with contextlib.suppress(AccessDeniedError):
         while pending and len(reached) < MAX_LOCKS:
-            queue = pending.pop()
-            keys = await read_queue(cluster, queue, registry)
+            keys = await read_queue(cluster, pending[-1], registry)
+            pending.pop()
             # The oldest key is the holder, and any further key is a waiter.
             if len(keys) > 1 and keys[0].has_lease and keys[0].lease_id not in followed:
                 followed.add(keys[0].lease_id)
@@ -45,7 +45,9 @@ async def follow_lock_chain(
                 new_queues = {queue_of_key(key, registry) for key in own} - reached
                 reached |= new_queues
                 pending += new_queues
-    return frozenset(reached)
+        return frozenset(reached)
+    # A scan fails on a queue that it may not read. A script must, but a person can be told instead.
+    return frozenset(reached if is_script else reached.difference(pending).union(queues))
 
 
 async def read_queue(cluster: Cluster, queue: QueueId, registry: RecipeRegistry) -> list[LockKey]:

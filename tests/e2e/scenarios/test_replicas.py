@@ -44,7 +44,7 @@ def read_holders(etcdctl: Path, endpoint: str, names: list[str]) -> dict[str, tu
 
 def confirm_leak(lock: str, screen: str) -> str:
     """Answer a prompt, which asks for the diagnosis if the lock is in a cycle."""
-    return "leak" if "or type leak" in " ".join(screen.split()) else lock
+    return "leak" if re.search(r"type (deadlock or )?leak", screen) else lock
 
 
 def free_leaks(user: Account, scan: str, leaks: list[str]) -> list[list[str]]:

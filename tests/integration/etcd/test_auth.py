@@ -277,7 +277,13 @@ def test_read_only_user_cannot_write(auth_server: EtcdServer, shared_lease: Leas
                     await write
             with pytest.raises(AccessDeniedError, match="revoke lease"):
                 await key_writer.revoke(shared_lease)
-            assert await key_writer.key(ALLOWED_PREFIX + b"see") == hold
+            assert not await key_writer.may_delete(hold.key)
+        async with connected(auth_server.endpoint, **ROOT) as cluster:
+            key_writer = EtcdWriter(cluster.connection, SystemClock())
+            revision = (await cluster.status()).revision
+            assert await key_writer.may_delete(hold.key)
+            assert await key_writer.key(hold.key) == hold
+            assert (await cluster.status()).revision == revision
 
     run(scenario())
 

@@ -43,7 +43,9 @@ class RevokeAnswers:
         assert expected, f"The prompt does not say what to type:\n{question}{screen}"
         if expected[0] == UNRECOGNIZED:
             return UNRECOGNIZED
-        if re.search(r"keyless lease|Revoke the \S+ sessions", question.rpartition("\n\n")[2]):
+        if re.search(
+            r"keyless lease|Revoke (the \S+ sessions|\S+ more)", question.rpartition("\n\n")[2]
+        ):
             return expected[0]  # a lease's ID means nothing to the user
         if "/" in expected[0]:
             locks = find_named(expected[0], self._cluster.services)

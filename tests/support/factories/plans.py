@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
 from lockdoctor.commands.revoke.render import (
+    is_summed_up,
     render_revoke_summary,
     render_target_result,
     render_verification,
@@ -113,7 +114,7 @@ def left_alone(name: bytes, status: str = "suspect") -> LeftAlone:
         status=status,
         reason=NotFlagged(verdict, status),
         has_selector=True,
-        may_be_suggested=True,
+        is_asked=True,
     )
 
 
@@ -210,7 +211,8 @@ def report_parts(report: RemediationReport, commands: RevokeSuggestions | None =
     """Everything that `revoke` prints after its plan, in order."""
     commands = commands or RevokeSuggestions()
     for result in report.results:
-        yield from render_target_result(result, report.plan, commands)
+        if not is_summed_up(result, report.plan, has_prompted=False):
+            yield from render_target_result(result, report.plan, commands)
     yield from render_revoke_summary(report, commands)
     if report.watched_s is not None:
         yield f"\nVerifying for {report.watched_s:g}s..."

@@ -25,6 +25,10 @@ class FakeHost:
 
         patch.setattr(LocalProcesses, "search", search)
 
+    def add_log(self, pid, log):
+        """Give a process that keeps leases alive a LogLocation."""
+        self._processes[pid] = replace(self._processes[pid], logs=(log,))
+
     def keep_alive(self, pid, leases, state=None):
         """Let a process keep leases alive, with a SessionState if the collector knows it."""
         new = LocalProcess(pid=pid, program=f"app{pid}", user="app", is_go=True)

@@ -8,7 +8,7 @@ from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
 from lockdoctor.core.locks.actions import WriteOutcome, WriteResult
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.errors import ClusterError, WrongClusterError
+from lockdoctor.errors import AccessDeniedError, ClusterError, WrongClusterError
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 Act = Callable[[], WriteOutcome]
@@ -49,6 +49,10 @@ class FakeKeyWriter:
         await self._cluster._answer()
         self.before("key")
         return self._cluster._keys.get(key)
+
+    async def may_delete(self, _key: bytes) -> bool:
+        """Return False if a delete would be refused for lack of permission."""
+        return not isinstance(self.refused.get("delete"), AccessDeniedError)
 
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
         """Delete the keys if none of them has changed."""

@@ -146,6 +146,17 @@ def test_person_is_told_that_the_role_may_hide_a_cycle(incident, flags):
     assert is_held(incident, holder)
 
 
+@pytest.mark.parametrize("reads_own_key", [False, True])
+def test_person_is_told_that_a_listed_queue_may_not_be_read(incident, reads_own_key):
+    holder = hide_deadlock(incident, lists_keys=True)
+    if reads_own_key:
+        incident.cluster.denied_prefixes.remove(b"/m/mail/%x" % holder)
+
+    screen = unwrapped(incident.run(f"revoke {JOB}", "\n"))
+
+    assert (COULD_NOT_LOOK in screen, "Press Enter" in screen) == (True, True)
+
+
 @pytest.mark.parametrize(("flags", "is_refused"), [("", True), ("--how release", False)])
 def test_script_needs_the_name_and_how_if_the_search_times_out(
     incident, monkeypatch, flags, is_refused

@@ -1,5 +1,7 @@
 """Every question fits in six lines, whatever is known about its targets."""
 
+import re
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,13 +12,14 @@ from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.write_policy import reasons
 from lockdoctor.remediation import questions
-from lockdoctor.remediation.plan.model import Doubt
+from lockdoctor.remediation.plan.model import CycleSide, Doubt
 from tests.support.effort import examples
 from tests.support.factories.plans import a_plan, a_session_target, a_target, an_approved_hold
 from tests.support.factories.reports import a_key
 
 NAME, OTHER = b"/brindle/locks/account/A255481", b"/brindle/locks/account/A273019"
 REGISTRATION = a_key(b"/services/billing-2")
+SIDES = CycleSide(holds=(NAME,), waits_for=(OTHER,)), CycleSide(holds=(OTHER,), waits_for=(NAME,))
 MAX_LINES, COLUMNS = 6, 100
 
 
@@ -54,19 +57,21 @@ def lock_targets(draw):
         approved_holds=(hold,),
         process=draw(PROCESSES),
         usual_length=draw(maybe("similar locks 0.1s", "")),
+        other_work=draw(maybe((NAME, OTHER, OTHER), ())),
         others=draw(maybe((REGISTRATION,), ())),
-        cycle=draw(maybe({NAME: hold.hold, OTHER: a_key(lock=OTHER)}, {})),
+        cycle=draw(maybe({NAME: hold.hold}, {})),
         is_session_shared=draw(st.booleans()),
         **{draw(st.sampled_from(["follows_waits", "needs_proof"])): draw(st.booleans())},
     )
+    if target.cycle and draw(st.booleans()):
+        cycle = {**target.cycle, OTHER: a_key(lock=OTHER)}
+        target = replace(target, cycle=cycle, sides=SIDES, other_victim=draw(maybe(OTHER)))
     if draw(st.booleans()):
         return target
     question = reasons.CycleNeedsHow if target.cycle else reasons.LeaderNeedsHow
     if draw(st.booleans()):
         return replace(target, question=question(may_revoke=True), alternative=target)
-    return replace(
-        target, question=question(may_revoke=False), obstacle=draw(OBSTACLES), other_victim=OTHER
-    )
+    return replace(target, question=question(may_revoke=False), obstacle=draw(OBSTACLES))
 
 
 SESSIONS = st.builds(lambda process: replace(a_session_target(), process=process), PROCESSES)
@@ -78,14 +83,13 @@ UNASKED = lock_targets().filter(lambda target: not target.question)
 def test_question_has_at_most_six_lines_besides_its_keys_and_the_answer(targets):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(questions, "terminal_width", lambda: COLUMNS)
-        question = questions.build_question(
-            targets,
-            a_plan(),
-            lambda name: f"lockdoctor revoke {name.decode()} --how revoke",
-            "[5/8] ",
+        dialog = questions.Dialog(
+            a_plan(), lambda name: f"lockdoctor revoke {name.decode()} --how revoke"
         )
+        question = dialog.build_question(targets, "[5/8] ")
 
-    text = question.prompt.rpartition("\n")[0].partition("This also deletes:")[0].rstrip()
+    asked = question.prompt.rpartition("\n\n")[2].rpartition("\n")[0]
+    text = re.sub(r"\n *(This also deletes:\n.*|A restart would stop: .*(\n {20}.*)*)", "", asked)
 
     assert len(text.splitlines()) <= MAX_LINES, text
     assert max(map(len, text.splitlines())) <= COLUMNS

@@ -105,7 +105,7 @@ def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
     prompt = unwrapped(incident.run(step, typed=""))
 
     assert "limit 1h30m" in prompt
-    assert "type leak or deadlock" in prompt
+    assert "type deadlock or leak" in prompt
 
 
 @pytest.mark.parametrize("jobs", ["", '[[lock]]\npattern = "/shop/job/*"\nmax_hold = "90m"\n'])
@@ -305,7 +305,7 @@ def test_registration_that_may_not_be_read_hides_no_cycle_from_a_person(incident
     incident.run(f"revoke {LEAK} --how release --yes")
 
     assert re.search(f"lockdoctor init {OTHER_LEAK}/ {LEAK}/( +\\(|\\n)", shown)
-    assert "If it is a deadlock, both jobs then run" in unwrapped(prompt)
+    assert "In a real deadlock, both jobs would run" in unwrapped(prompt)
     assert (incident.status, keys_of(incident)) == (1, before)
 
 

@@ -239,7 +239,7 @@ def test_no_session_is_offered_above_max_keys(incident, extra_keys, is_offered):
 
     screen = incident.run("revoke -p /shop/", "\n\n")
 
-    assert ("leak or deadlock" in screen, bool(revoke_steps(screen))) == (is_offered, is_offered)
+    assert ("deadlock or leak" in screen, bool(revoke_steps(screen))) == (is_offered, is_offered)
 
 
 def test_other_locks_of_a_session_in_a_cycle_get_their_ordinary_question(incident):
@@ -352,7 +352,7 @@ def test_short_job_that_ends_in_the_cycle_refuses_no_answer(
     while_answering(monkeypatch, finish_job)
     screen = unwrapped(incident.run(f"revoke {A}", f"{answer}\n"))
 
-    assert "/shop/stock" in screen.partition("in a cycle of waits with")[2].partition("leak")[0]
+    assert "stock" in screen.partition("WAITS FOR")[2].partition("Free")[0]
     assert (incident.status, f"{A}/{session:x}" in keys_of(incident)) == (0, False)
 
 

@@ -116,12 +116,11 @@ def test_plan_keeps_the_doubts_of_the_scan(words, doubts):
 
 
 @pytest.mark.parametrize("words", [BY_PREFIX, (*BY_PREFIX, "--verdict", "blocking")])
-def test_blocking_hold_under_its_limit_is_listed_and_no_command_is_suggested(words):
-    plan, commands = revoke(None, *words, "--max-hold", "1h", waiters=1)
+def test_blocking_hold_under_its_limit_is_left_alone_by_a_script(words):
+    plan, _ = revoke(None, *words, "--max-hold", "1h", waiters=1)
 
     assert (plan.targets, plan.offered, plan.refused) == ((), (), ())
     assert [(lock.lock, lock.reason) for lock in plan.left_alone] == [(JOB, AgeUnknown(3600.0))]
-    assert list(commands.include_left_alone(plan.left_alone)) == []
 
 
 @pytest.mark.parametrize("words", [("--yes",), ("--verdict", "blocking")])

@@ -111,7 +111,8 @@ def test_question_about_a_dropped_lock_has_at_most_six_lines(incident, host, mon
     screen = incident.run("revoke /l/job --local --max-hold 3s", "\n")
 
     question = screen.partition("Press Enter")[0].rpartition("Revoke /l/job")[2]
-    assert f"app{PID} (pid {PID}) {FACT}\n{LOOKS_DROPPED}" in question
+    assert f"Holder: app{PID} (pid {PID})" in question
+    assert f"{FACT} {LOOKS_DROPPED}" in unwrapped(question)
     assert len(question.splitlines()) <= 6
 
 
@@ -246,7 +247,10 @@ def test_two_questions_for_each_process_leave_the_kept_sessions(incident, host, 
 
     assert incident.cluster.lease_ids == kept | unknown
     assert f"[1/3] Revoke the 55 sessions that app{PID} (pid {PID}) has dropped?" in screen
-    assert "Left alone: 4 sessions that a process still has, as a pool would." in screen
+    assert (
+        "`lockdoctor journal`). Left 4 sessions that a process still has, as a pool would."
+        in screen
+    )
     assert "--force" not in screen
 
 

@@ -7,7 +7,7 @@ from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.processes.correlate import add_local_evidence
 from lockdoctor.processes.local.local_source import LocalProcesses
 from lockdoctor.processes.source_types import ProcessData
-from lockdoctor.remediation.cautions import list_holders, list_process_facts
+from lockdoctor.remediation.cautions import list_doubts, list_holders
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.planner import plan_revocation
 from lockdoctor.scan.environment import ScanEnvironment
@@ -35,7 +35,8 @@ def test_plan_warns_if_the_next_waiters_are_in_the_holders_process(positions, wa
 
         plan = await plan_revocation(fixture.context, report, Selection())
 
-        (holder,), warnings = list_holders(plan.targets), list_process_facts(plan.targets)
+        (holder,) = list_holders(plan.targets)
+        warnings = [line for line in list_doubts(plan.targets) if "the next" in line]
         assert "pid 7" in holder
         assert [warning in line for line in warnings] == ([True] if warning else [])
 

@@ -29,7 +29,7 @@ def test_session_that_locks_under_any_prefix_is_spared(incident, selection, name
     screen = unwrapped(incident.run(f"{SCRIPT} {selection}"))
 
     assert incident.cluster.lease_ids == {used}
-    assert "Left alone: 1 lease that had a key just now." in screen
+    assert "Left 1 lease that had a key just now." in screen
     assert "Not read" not in screen
 
 

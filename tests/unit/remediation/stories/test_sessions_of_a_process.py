@@ -1,6 +1,7 @@
 """`revoke --sessions --pid` ends all leaked sessions of one process, and nobody else's."""
 
 import dataclasses
+import re
 from functools import partial
 
 import pytest
@@ -91,15 +92,14 @@ def test_script_with_a_pid_deletes_no_more_than_without(incident, keeps_alive, f
     assert incident.cluster.lease_ids == others | (set() if "--force" in flags else keeps_alive)
 
 
-@pytest.mark.parametrize(
-    ("flags", "left"),
-    [("--dry-run", "2 keyless leases of other processes"), ("--yes", "5 keyless leases that may")],
-)
-def test_leases_of_the_process_are_not_called_another_ones(incident, keeps_alive, flags, left):
+@pytest.mark.parametrize(("flags", "left"), [("--dry-run", []), ("--yes", ["5"])])
+def test_leases_of_the_process_are_counted_as_a_pool_only_for_a_script(
+    incident, keeps_alive, flags, left
+):
     keeps_alive |= open_sessions(incident, 3)
     open_sessions(incident, 2)
 
-    assert f"Left alone: {left}" in incident.run(f"{COMMAND} {flags}")
+    assert re.findall(r"Left (\d+) keyless", incident.run(f"{COMMAND} {flags}")) == left
 
 
 def test_session_that_gets_a_key_while_others_are_revoked_is_spared(

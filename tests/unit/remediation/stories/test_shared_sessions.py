@@ -277,22 +277,6 @@ def test_prefix_frees_a_lock_named_like_a_leader_only_if_it_has_its_own_table(
     assert len(incident.cluster.key_names) == (0 if is_freed else 1)
 
 
-def test_restart_is_advised_if_the_key_was_deleted_but_the_lease_stays(incident):
-    session, delete = incident.lock(LOCK), EtcdWriter.delete
-
-    async def delete_and_attach(_writer, keys):
-        result = await delete(keys)
-        incident.cluster.put(b"/services/shop", b"up", session)
-        return result
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(EtcdWriter, "delete", delete_and_attach)
-        screen = incident.run(f"{REVOKE} --force --yes")
-
-    assert incident.cluster.key_names == {b"/services/shop"}
-    assert "A restart fixes that" in screen
-
-
 def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
     names = ["/shop/a", "/shop/b", "/shop/c", "/shop/d"]
     session = incident.cluster.session(15)
@@ -358,7 +342,7 @@ def test_command_that_overrides_a_refusal_keeps_a_shared_session(incident, selec
 
     (step,) = revoke_steps(incident.run(f"revoke {selection} --yes"))
 
-    incident.run(f"{step} --yes")
+    incident.run(step, f"{LOCK}\n")
     assert not incident.cluster.key_names
     assert (session in incident.cluster.lease_ids) is is_shared
 

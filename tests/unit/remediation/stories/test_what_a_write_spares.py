@@ -130,7 +130,7 @@ def test_session_with_a_job_that_the_scan_found_healthy_is_offered(incident):
     run_next_job()
     screen = incident.run(f"revoke {A} -p /shop/ --window 20s", "deadlock\n\n")
 
-    assert f"{JOB}/{session:x} (holds its lock)" in screen
+    assert f"job/{session:x} (holds its lock)" in screen
     assert session not in cluster.lease_ids
 
 
@@ -178,4 +178,4 @@ def test_key_in_a_queue_that_may_not_be_read_counts_as_a_job(incident, is_denied
     screen = incident.run("revoke -p /shop/ --max-hold 1s", "\n\n")
 
     assert screen.count("type leak to delete only its key") == is_denied
-    assert screen.count("leak or deadlock") == 2 - is_denied
+    assert screen.count("deadlock or leak") == 2 - is_denied

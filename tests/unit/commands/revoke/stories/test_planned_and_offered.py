@@ -182,7 +182,7 @@ def test_script_under_a_prefix_suggests_each_side_of_a_deadlock_but_plans_nothin
 
         assert (plan.targets, plan.offered) == ((), ())
         assert [lock.status for lock in plan.left_alone] == ["deadlock"] * 2
-        assert [lock.may_be_suggested for lock in plan.left_alone] == [True, True]
+        assert [lock.is_asked for lock in plan.left_alone] == [True, True]
 
     run_remediation_scenario(scenario)
 

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.output.messages.findings import HOW_TO_TELL
 from tests.support.commands.incident import keys_of, unwrapped
 
 SKIP_ALL = "\n" * 5
@@ -76,7 +75,7 @@ def test_prompt_says_once_how_to_tell_an_unproven_leak(incident, limit, times):
 
     screen = unwrapped(incident.run(f"revoke -p /l/ {limit}", SKIP_ALL))
 
-    assert screen.count(HOW_TO_TELL) == times
+    assert screen.count("log for progress") == times
 
 
 def test_session_with_over_ten_locks_still_gets_a_question_for_each(incident):
@@ -120,7 +119,8 @@ def test_cautions_for_every_target_come_once_and_each_question_says_if_its_sessi
     introduction, *questions = re.split(r"\[\d/4\]", screen)
     assert introduction.count("a long job") == screen.count("a long job") == 1
     assert ["also ends" in question for question in questions] == [False, False, True, True]
-    assert ["--how release" in question for question in questions] == [False, False, True, True]
+    assert ["--how release" in question for question in questions] == [False, False, True, False]
+    assert ["two holders" in question for question in questions] == [True, False, False, False]
 
 
 @pytest.mark.parametrize("command", ["revoke --all-keys --dry-run", "init"])

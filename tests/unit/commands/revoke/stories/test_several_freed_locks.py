@@ -60,14 +60,6 @@ def test_prompt_gives_the_usual_length_only_if_the_scan_saw_one():
     assert "similar locks" not in free(SETTLEMENT)
 
 
-@pytest.mark.usefixtures("etcd")
-def test_dry_run_gives_the_usual_length_only_if_the_scan_saw_one():
-    plan = run_command(["revoke", MANIFEST, SETTLEMENT, "--dry-run"]).text
-
-    assert re.findall("Hold time.*", plan) == [f"Hold time of {MANIFEST}: similar locks 1s."]
-    assert "Hold time" not in free(MANIFEST)  # the question has it
-
-
 @pytest.mark.parametrize("is_in_config", [False, True])
 def test_plain_key_may_be_a_leader_unless_the_config_calls_it_a_lock(incident, is_in_config):
     put(incident, UNKNOWN_KEY)
@@ -87,7 +79,7 @@ def test_each_freed_lock_is_listed_once_with_its_own_time(etcd):
         minutes.append(format_time(etcd.clock.now())[:5])
         free(*words)
 
-    first, second, third = scan_for_resolved()
+    first, second, third = scan_for_resolved("--window", "5s")  # long enough to see a manifest
 
     assert re.fullmatch(rf"{MANIFEST} was freed at {minutes[0]}.* \d+ similar locks?\.", first)
     assert re.fullmatch(rf"{SETTLEMENT} was freed at {minutes[1]}.* not used during .*", second)

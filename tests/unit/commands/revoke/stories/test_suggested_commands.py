@@ -292,7 +292,7 @@ def test_hostile_names_select_exactly_the_intended_locks(seed):
         (line,) = printed_commands(left, commands)
         included = await paste(fixture, line)
         assert (deleted(left), deleted(included)) == (set(), suspects)
-        assert {target.action.value for target in included.targets} == {"release"}
+        assert {target.action.value for target in included.offered} == {"release"}
 
         capped, commands = await fixture.command(*prefix_words(prefix), "--max", "3")
         (line,) = printed_commands(capped, commands)
