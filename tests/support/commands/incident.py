@@ -60,12 +60,6 @@ def revoke_steps(screen):
     return [(start + rest).partition("   (")[0] for start, rest in lines if start]
 
 
-def read_sessions(screen):
-    """Return the cells of the table of sessions, without the heading and the lease IDs."""
-    table = screen.partition("  SESSION")[2].partition("\n\n")[0]
-    return [re.split(" {2,}", line[len("  SESSION") :].strip()) for line in table.splitlines()[1:]]
-
-
 def unwrapped(screen):
     return " ".join(screen.split())
 

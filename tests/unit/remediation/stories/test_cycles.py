@@ -208,5 +208,5 @@ def test_scan_does_not_promise_that_a_longer_one_will_prove_a_cycle_of_retries(i
 
     screen = unwrapped(incident.run("scan /shop/ --window 42s"))
 
-    assert "has queued for" in screen
+    assert "have queued for" in screen
     assert "only for a moment" not in screen

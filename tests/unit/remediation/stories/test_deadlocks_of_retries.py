@@ -144,7 +144,8 @@ def test_role_that_cannot_list_keys_is_warned_of_the_deadlock_and_told_its_cure(
 ):
     deadlock_replicas(incident)
     incident.cluster.attached_keys_denied = True
-    by_name, _ = revoke_steps(incident.run("scan /shop/"))
+    incident.run("scan /shop/")
+    (by_name,) = revoke_steps(incident.run(f"show {A}"))
 
     screen = unwrapped(incident.run(by_name if is_by_name else "revoke -p /shop/", "\n\n"))
 

@@ -7,7 +7,7 @@ import pytest
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.writer import EtcdWriter
-from tests.support.commands.incident import keys_of, read_sessions, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.lint.lock_module import HEAD, HELPERS
 
 LOCK = "/shop/invoice/1001"
@@ -287,28 +287,12 @@ def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
 
     screen = incident.run("scan /shop/ --max-hold 5s")
 
-    assert read_sessions(screen) == [[name] for name in names]
+    assert screen.count("share a session") == 1
     (step,) = revoke_steps(screen)
     incident.run(f"{step} --yes")
     left = {key.rpartition(b"/")[0] for key in incident.cluster.key_names}
     assert left == {b"/shop/a"}  # the waiter has it; /shop/unrelated was over the limit too
     assert session in incident.cluster.lease_ids
-
-
-@pytest.mark.parametrize(
-    ("has_suspect", "step"),
-    [(False, "--prefix /shop/invoice/"), (True, "/shop/invoice/0 /shop/invoice/1 /shop/invoice/2")],
-)
-def test_family_is_released_by_prefix_only_if_that_adds_no_lock(incident, has_suspect, step):
-    for number in range(3):
-        incident.lock(f"/shop/invoice/{number}")
-    scan = "scan /shop/ --max-hold 5m"
-    incident.run(scan)
-    incident.cluster.clock.advance(600)
-    if has_suspect:  # it blocks a waiter, but is not proven to be over the limit
-        incident.lock("/shop/invoice/3"), incident.lock("/shop/invoice/3")
-
-    assert revoke_steps(incident.run(scan)) == [f"lockdoctor revoke {step} --max-hold 5m"]
 
 
 @pytest.mark.parametrize("is_same", [True, False])

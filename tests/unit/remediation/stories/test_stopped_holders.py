@@ -83,13 +83,15 @@ def test_keepalive_during_the_question_stops_the_write(incident, monkeypatch, re
     assert incident.status == int(resumes)
 
 
-def test_step_frees_every_lock_of_the_stopped_session_and_no_other(incident):
+def test_step_asks_about_every_lock_of_the_stopped_session(incident):
     holder = stop_holder(incident)
     incident.lock("/shop/price", holder)
     incident.lock("/shop/other")
 
-    step, for_suspect = revoke_steps(incident.run("scan /shop/"))
+    (step,) = revoke_steps(incident.run("scan /shop/"))
+    before = set(incident.cluster.key_names)
 
-    assert for_suspect == "lockdoctor revoke /shop/other"
-    assert step == f"{REVOKE} /shop/price"
-    assert "Refused" not in incident.run(f"{step} --dry-run")
+    prompt = incident.run(step, typed="\n\n\n")
+
+    assert (LOCK in prompt, "/shop/price" in prompt, "Refused" in prompt) == (True, True, False)
+    assert set(incident.cluster.key_names) == before

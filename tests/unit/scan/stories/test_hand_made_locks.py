@@ -100,15 +100,14 @@ def test_only_the_oldest_key_of_a_possible_queue_is_offered(incident, flags):
 
     screen = incident.run(f"scan /lock/ {flags}")
     (step,) = revoke_steps(screen)
-    prompt = incident.run(f"revoke --prefix /lock/ {flags}", "\n".join([*QUEUE, "3", ""]))
+    prompt = incident.run(step, "\n".join([*QUEUE, "3", ""]))
 
-    assert f"behind an older key: {', '.join(QUEUE[1:])}" in unwrapped(screen)
+    assert "and 2 possible waiters" in screen
     assert (
         unwrapped(screen).count("include waiting")
         == unwrapped(prompt).count("include waiting")
         == 1
     )
-    assert [key in step for key in QUEUE] == [True, False, False]
     assert keys_of(incident) == set(QUEUE[1:])
     assert "is free" not in prompt
     assert "the next one takes over" in unwrapped(prompt)

@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 
-from tests.support.commands.incident import revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 
 PLAIN = ["/supervisor/leader_lock", "/lock/leader", "/app/MasterLock", "/election/a/lock"]
 MUTEX, PYTHON_ETCD3 = "/controller/leader", "/locks//controller/master_lock"
@@ -39,13 +39,13 @@ def test_plain_key_is_of_unknown_kind_and_is_never_made_a_lock(incident, name, l
 
 @pytest.mark.parametrize("name", [MUTEX, PYTHON_ETCD3])
 @pytest.mark.parametrize("line", ["scan /", "show {}", "scan / --details"])
-def test_lock_keeps_its_status_and_is_first_declared(incident, name, line):
+def test_lock_keeps_its_status_and_is_only_declared(incident, name, line):
     hold(incident, name)
 
     screen = incident.run(line.format(name))
 
     assert (incident.status, revoke_steps(screen), "orphaned" in screen) == (1, [], False)
-    assert commands_of(screen)[0].rstrip("/") == f"init {name}"
+    assert commands_of(screen)[-1].rstrip("/") == f"init {name}"
 
 
 def test_mail_gives_no_step_that_frees_it(incident):
@@ -56,7 +56,7 @@ def test_mail_gives_no_step_that_frees_it(incident):
         mails += incident.run("check / --changes")
         incident.cluster.clock.advance(300)
 
-    assert (commands_of(mails)[0], revoke_steps(mails)) == (f"init {MUTEX}/", [])
+    assert (commands_of(mails)[-1], revoke_steps(mails)) == (f"init {MUTEX}/", [])
 
 
 @pytest.mark.parametrize("name", [PLAIN[0], MUTEX, PYTHON_ETCD3])
@@ -93,9 +93,13 @@ def test_two_leaders_do_not_crowd_out_the_step_that_frees_a_leak(incident):
     for name in (MUTEX, MUTEX, "/controller/master", "/controller/master", "/controller/job"):
         incident.lock(name)
 
-    (step,) = revoke_steps(incident.run("scan /controller/"))
+    before = keys_of(incident)
 
-    assert step.split()[2] == "/controller/job"
+    (step,) = revoke_steps(incident.run("scan /controller/"))
+    incident.run(f"{step} --yes")
+    incident.run(step, "/controller/job\n\n\n")
+
+    assert [key.rpartition("/")[0] for key in before - keys_of(incident)] == ["/controller/job"]
 
 
 def test_suggestion_of_revoke_selects_only_the_other_locks(incident):

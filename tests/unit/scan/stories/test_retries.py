@@ -1,11 +1,12 @@
 """A session that retries a lock waits: scripts spare its locks, but it is in no deadlock."""
 
+import re
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import keys_of, revoke_steps
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 
 TRY_LOCK_S = 0.01
 
@@ -38,10 +39,11 @@ def test_worker_that_retries_a_leaked_lock_keeps_its_own(incident, timeout_s, pa
     retry(incident, "/l/stock", worker, timeout_s=timeout_s, pause_s=pause_s)
     incident.cluster.clock.advance(6)
 
-    step, _ = revoke_steps(incident.run("scan /l/ --max-hold 10s"))
-    incident.run("revoke --prefix /l/ --max-hold 10s --yes --how release --no-history")
+    screen = incident.run("scan /l/ --max-hold 10s")
+    (step,) = revoke_steps(screen)
+    incident.run(f"{step} --yes --how release --no-history")
 
-    assert step == "lockdoctor revoke /l/stock --max-hold 10s"
+    assert re.search("l/orders: Its session .* for /l/stock", screen)
     assert f"/l/orders/{worker:x}" in keys_of(incident)
     assert f"/l/stock/{leaker:x}" not in keys_of(incident)
 
@@ -59,11 +61,11 @@ def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(inci
     leaker, job = poll_a_job(incident)
 
     (step,) = revoke_steps(incident.run(f"{line} --max-hold 35s", typed="\n"))
-    assert step.startswith("lockdoctor revoke /l/orders ")
+    assert step.split()[2] == ("--prefix" if line.startswith("scan") else "/l/orders")
     assert f"/l/orders/{leaker:x}" in keys_of(incident)
 
     screen = incident.run(step, typed="/l/orders\n")
-    assert "queues for /l/nightly" in screen or "--prefix" not in step  # else it is not read
+    assert "for /l/nightly" in unwrapped(screen) or "--prefix" not in step  # else it is not read
     assert keys_of(incident) - {f"/l/nightly/{leaker:x}"} == {f"/l/nightly/{job:x}"}
 
 
@@ -78,18 +80,6 @@ def test_victim_among_many_equal_leaks_keeps_its_lock(incident):
     incident.run("revoke -p /l/ --max-hold 35s --max 30 --how release --yes")
 
     assert keys_of(incident) == {f"/l/orders/20/{holders[10]:x}"}
-
-
-def test_steps_of_a_check_without_limits_put_the_worker_last(incident):
-    incident.lock("/l/stock")
-    retry(incident, "/l/stock", incident.lock("/l/orders"))
-    incident.lock("/l/orders")
-    incident.run("check /l/")
-    incident.cluster.clock.advance(660)
-
-    steps = revoke_steps(incident.run("check /l/ -o table"))
-
-    assert steps == ["lockdoctor revoke /l/stock", "lockdoctor revoke /l/orders"]
 
 
 def test_attempt_that_only_the_history_knows_protects_except_by_name_with_how(incident):

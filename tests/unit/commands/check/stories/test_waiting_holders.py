@@ -255,7 +255,9 @@ def test_one_mail_has_a_step_and_the_wait_of_a_leak_on_each_replica(
 
     (mail,) = filter(None, serve_requests(incident, requests, every_s=30, minutes=13))
 
-    assert sorted(list_offered(mail)) == sorted(names)
+    first, *others = list_offered(mail)
+    assert first in names
+    assert others == ["--prefix"] if names is FAMILY else {first, *others} == set(names)
     assert mail.count("Its session has also queued for") == len(names)
     assert "deadlock" not in mail.replace("If it has leaked or is deadlocked", "")
 
@@ -293,7 +295,8 @@ def test_lock_whose_holder_waits_for_nothing_comes_first(incident, configure, na
 
     (mail,) = filter(None, serve_requests(incident, requests, every_s=30, minutes=5))
 
-    assert list_offered(mail) == [names[1 - waiting], names[waiting]]
+    second = "--prefix" if names[0] in FAMILY else names[waiting]
+    assert list_offered(mail) == [names[1 - waiting], second]
 
 
 def test_brief_entries_show_the_wait_beside_each_step(incident, configure):
@@ -308,7 +311,7 @@ def test_brief_entries_show_the_wait_beside_each_step(incident, configure):
     assert mail.count(f"queued for {JOB}") == len(names)
 
 
-def test_brief_entry_of_a_lock_in_a_cycle_has_its_step(incident, configure):
+def test_brief_entry_of_a_lock_in_a_cycle_is_covered_by_the_step_that_asks(incident, configure):
     configure(f'{SCOPE}max_hold = "7m"\n[[lock]]\nname = "{JOB}"\nmax_hold = "90m"\n')
     start_cycle(incident, JOB, "/shop/1")
     hold(incident, "/shop/2")
@@ -317,12 +320,12 @@ def test_brief_entry_of_a_lock_in_a_cycle_has_its_step(incident, configure):
     mail = run_cron(incident)
 
     assert mail.splitlines()[0].endswith("/shop/2 is leaked (another lock)")
-    assert list_offered(mail) == ["/shop/2", "/shop/1"]
-    assert "If /shop/1 has leaked or is deadlocked" in mail
+    assert list_offered(mail) == ["/shop/2", "--prefix"]
+    assert "cycle of waits" in mail
 
 
 @pytest.mark.parametrize("count", [2, 6])
-def test_second_cycle_in_a_mail_has_its_steps_unless_it_is_large(incident, configure, count):
+def test_second_cycle_in_a_mail_is_covered_by_a_step_that_asks(incident, configure, count):
     configure(SCOPE)
     start_cycle(incident, "/shop/1", "/shop/2")
     start_cycle(incident, *(f"/shop/{number}" for number in range(3, 3 + count)))
@@ -331,8 +334,8 @@ def test_second_cycle_in_a_mail_has_its_steps_unless_it_is_large(incident, confi
 
     mail = run_cron(incident, runs=2)
 
-    assert list_offered(mail).count("/shop/3") == (1 if count == 2 else 0)
-    assert ("Get a step for each lock" in mail) is (count == 6)
+    assert set(list_offered(mail)) == {"--prefix"}
+    assert "/shop/3" in incident.run(revoke_steps(mail)[-1], typed="\n" * 8)
 
 
 def list_deadlock_labels(incident):

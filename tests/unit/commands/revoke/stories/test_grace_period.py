@@ -236,7 +236,7 @@ def test_report_keeps_the_status_and_makes_its_step_conditional(incident, comman
 
 
 @pytest.mark.parametrize("flags", ["", "--source ."])
-def test_report_with_several_findings_lists_the_other_leak_first(incident, flags):
+def test_report_with_several_findings_says_which_hold_has_waited(incident, flags):
     Path("main.go").write_text("package main\n")
     incident.lock("/v/mail")
     unblock_worker(incident)
@@ -244,12 +244,13 @@ def test_report_with_several_findings_lists_the_other_leak_first(incident, flags
     screen = incident.run(f"scan {flags} --html report.html")
 
     page = re.sub("<[^>]*>", "", Path("report.html").read_text())
-    assert revoke_steps(screen) == ["lockdoctor revoke /v/mail", "lockdoctor revoke /v/orders"]
+    assert revoke_steps(screen) == ["lockdoctor revoke --prefix /v/"]
+    assert f"v/orders: {CAUTION}" in unwrapped(screen)
     assert "lockdoctor revoke /v/orders" in page
 
 
 @pytest.mark.parametrize("position", [0, 3])
-def test_command_for_a_family_omits_the_hold_in_its_period(incident, position):
+def test_step_for_a_family_does_not_free_the_hold_in_its_period_unasked(incident, position):
     names = [f"/v/job/{1000 + number}" for number in range(4)]
     leases = [incident.lock(name) for name in names]
     leak = incident.lock("/v/stock")
@@ -259,11 +260,10 @@ def test_command_for_a_family_omits_the_hold_in_its_period(incident, position):
     incident.cluster.revoke(leak)
     incident.unlock("/v/stock", leases[position])
 
-    steps = revoke_steps(incident.run("scan"))
+    (step,) = revoke_steps(incident.run("scan"))
+    incident.run(f"{step} --yes")
 
-    family, own = steps
-    assert own == f"lockdoctor revoke {names[position]}"
-    assert names[position] not in incident.run(f"{family} --dry-run")
+    assert keys_of(incident) == {f"{names[position]}/{leases[position]:x}"}
 
 
 SHORT_LIMIT_S = 40
