@@ -21,6 +21,8 @@ class Case:
     """Growth takes five or six checks to establish, so cron also runs at minutes 1, 2 and 3."""
     earlier_jobs_min: int = 0
     """If set, cron has already seen two jobs of this many minutes, and every command knows it."""
+    scan_flags: tuple[str, ...] = ()
+    """Without --all, a scan that finds no problem in many locks prints no STATUS column."""
 
 
 CASES = {
@@ -57,7 +59,9 @@ CASES = {
     "fixed-handler": Case("fixed-handler", "/my-lock/", own_etcd=True, every_minute=True),
     "trylock-callers": Case("trylock-callers", "/orders/", own_etcd=True),
     "impatient-callers": Case("impatient-callers", "/orders/", own_etcd=True),
-    "lock-per-order": Case("lock-per-order", "/orders/", own_etcd=True, every_minute=True),
+    "lock-per-order": Case(
+        "lock-per-order", "/orders/", own_etcd=True, every_minute=True, scan_flags=("--all",)
+    ),
     "session-pool": Case("session-pool", "/orders/", own_etcd=True, every_minute=True),
     "job-queue": Case("job-queue", "/job-queue/", earlier_jobs_min=40),
     "cron-job": Case("cron-job", "/cron-job/", earlier_jobs_min=40),

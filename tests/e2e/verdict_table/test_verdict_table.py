@@ -43,7 +43,7 @@ def commands_of(name):
     case = CASES[name]
     scan, revoke = ("scan", "--prefix", case.name), ("revoke", "--prefix", case.name, "--dry-run")
     by_column = {
-        "scan": {"scan": scan},
+        "scan": {"scan": (*scan, *case.scan_flags)},
         "show": {"show": ("show", case.show or case.name)},
         "revoke": {"revoke": revoke, "revoke unattended": (*revoke, "-o", "json")},
         "findings": {"findings": (*scan, "-o", "json")},

@@ -59,6 +59,10 @@ def _new_machine(bench: Bench, endpoint: str, *, is_configured: bool = False) ->
     return Machine(bench.launcher, endpoint, home)
 
 
+def _scan(machine: Machine, row: str) -> Result:
+    return machine.run("scan", name_of(row), *CASES[row].scan_flags)
+
+
 def read_cron_line(endpoint: str) -> tuple[str, ...]:
     """Return the arguments of the README's cron line, for this cluster and all programs."""
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
@@ -95,7 +99,7 @@ def observe_alone(bench: Bench, row: str) -> Alone:
 
         machines = [_new_machine(bench, endpoint, is_configured=value) for value in (False, True)]
         with ThreadPoolExecutor(len(machines)) as pool:
-            scan, configured_scan = pool.map(lambda machine: machine.run("scan", name), machines)
+            scan, configured_scan = pool.map(lambda machine: _scan(machine, row), machines)
         pasted = list(paste_commands(machines[0], scan))
         more = list(paste_commands(machines[1], configured_scan, skips=pasted))
     return Alone(scan, configured_scan, pasted + more)
@@ -134,7 +138,7 @@ def observe_together(bench: Bench) -> Together:
             list(pool.map(lambda forward: forward(), forwards))
 
         fast_forward()
-        scans = run_in_turns(lambda row: _new_machine(bench, endpoint).run("scan", name_of(row)))
+        scans = run_in_turns(lambda row: _scan(_new_machine(bench, endpoint), row))
         results = {row: scan.result() for row, scan in scans.items()}
 
         line, limit = read_cron_line(endpoint), ("--max-hold", FLAG_LIMIT)
