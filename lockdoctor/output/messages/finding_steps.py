@@ -111,12 +111,12 @@ def list_cycle_steps(locks: Sequence[LockReport], cycle: CyclePart, report: Repo
 
 
 def _list_session_steps(finding: Finding, report: Report) -> list[Step]:
-    """Return the search for a session leak's process, or else the steps that examine and end it."""
+    """Return the search for a session leak's process, and the steps that examine and end it."""
     # A dump or a capture names the process too, but `revoke` needs its PID.
     is_found = report.local_processes is not None and is_holder_known(finding, report)
     ends = end_sessions(report)
     search = [] if ends or is_found else trace_sessions(report)
-    return search or [*look_closer([finding], report), *ends]
+    return [*search, *look_closer([finding], report), *ends]
 
 
 def trace_sessions(report: Report) -> list[Step]:

@@ -169,9 +169,7 @@ def test_process_that_holds_no_reported_lock_gets_no_step():
 
 @pytest.mark.parametrize(("process", "count"), [(go(7), 1), (other(7, "java"), 0)])
 def test_session_leak_gets_a_step_only_in_go(process, count):
-    leak = replace(leaked_sessions(), leases=(7, 8, 9))
-    if process.leases:
-        process = replace(process, leases=frozenset(leak.leases))
+    leak = replace(leaked_sessions(), leases=(7,))
     report = a_report(session_verdicts=(leak,), local_processes=(process,), user_flags=LOCAL)
 
     assert len(stack_steps(report)) == count

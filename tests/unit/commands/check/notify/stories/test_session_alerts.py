@@ -43,4 +43,4 @@ def test_step_for_another_machine_names_the_lock_and_needs_no_history(incident):
 
     assert step.split()[:3] == ["lockdoctor", "revoke", "/shop/0"]
     assert "--max-hold" not in step
-    assert "--prefix /shop/ --max-hold 1m" in revoke_steps(incident.run(CHECK))[0]
+    assert revoke_steps(incident.run(CHECK))[0] == "lockdoctor revoke /shop/0 --max-hold 1m"
