@@ -32,6 +32,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
 from lockdoctor.core.rules.deadlock_rules import analyze_waits, compute_min_wait_age_s
+from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.groups import group_locks, summarize_findings
 from lockdoctor.output.messages.next_steps import next_steps
 from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
@@ -327,9 +328,12 @@ def test_deadlock_is_a_finding_although_its_first_lock_was_lost_before() -> None
 def test_steps_offer_init_for_the_whole_cycle_and_depose_no_leader(
     name: bytes, *, may_revoke: bool
 ) -> None:
-    steps = next_steps(a_run(a_queue(b"/l/a", 1, 2), a_queue(name, 2, 1)))
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(name, 2, 1))
 
-    freed = [step.command.split()[2] for step in steps if step.is_revoke]
+    steps = next_steps(report)
+    own = (step for lock in report.flagged_locks for step in Block.of_lock(lock, report).steps)
+
+    freed = sorted(step.command.split()[2] for step in own if step.is_revoke)
     assert freed == (["/l/a", "/l/b"] if may_revoke else ["/l/a"])
     assert "lockdoctor init /l/" in [step.command for step in steps]
 

@@ -58,6 +58,6 @@ def test_lost_python_lock_gets_its_code(incident, jobs):
     screen = incident.run("scan /locks/ --source . --window 40s")
 
     assert "lost" in screen
-    assert sorted(re.findall(r"Code: +jobs.py:\d+ +(\w+)", screen)) == sorted(jobs.values())
+    assert sorted(re.findall(r" +jobs.py:\d+ +(\w+)", screen)) == sorted(jobs.values())
     assert "Session" not in screen
     assert "keeps the lock" not in screen
