@@ -6,10 +6,10 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.output.messages.clients import HOLDER
+from lockdoctor.output.messages.finding_steps import finding_steps, stopped_holder_steps
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.run_notes import describe_keepalive
-from lockdoctor.output.messages.finding_steps import finding_steps, stopped_holder_steps
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.show import show_parts
 from tests.support.output.screen import holder_lines
