@@ -25,7 +25,7 @@ from lockdoctor.output.json.values import (
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import CODE, list_lines
 from lockdoctor.output.rows import EMPTY_CELL
-from lockdoctor.output.terminal.blocks import PlaceLimit, render_line
+from lockdoctor.output.terminal.blocks import render_line
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.table import Column, PlainTable
 
@@ -122,14 +122,13 @@ def format_details(report: GuardReport) -> Iterator[str]:
 def _format_code_lists(report: GuardReport) -> Iterator[str]:
     """Yield each lock's name and its places in --source. A list that locks share is shown once."""
     first_with: dict[CodeList, bytes] = {}
-    limit = PlaceLimit(MAX_DETAILED_PLACES)
     for name, listed in report.lock_code.items():
         first = first_with.setdefault(listed, name)
         lines = list_lines(listed, report.source_root)
         if first != name:
             lines = [HolderLine(CODE, f"as for {display_name(first)}")] if lines else []
         if lines:
-            parts = (render_line(line, limit) for line in lines)
+            parts = (render_line(line, MAX_DETAILED_PLACES) for line in lines)
             yield display_name(name)
             yield from render_lines(parts, width=TABLE_WIDTH, color=False)
 

@@ -13,7 +13,6 @@ from rich.text import Text
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
     MAX_SCAN_PLACES,
-    ListedPlace,
     split_places,
 )
 from lockdoctor.core.report.findings import LockReport
@@ -31,7 +30,7 @@ from lockdoctor.output.terminal.table import (
 
 INDENT = "  "
 MIN_TEXT_WIDTH = 20
-MIN_FACT_WIDTH = 40
+MIN_FACT_WIDTH = 30
 """If a place leaves less room, its fact goes on the next line."""
 MIN_COMMAND_WIDTH = 50
 """If the labels leave a longer command less room, each command goes under its label."""
@@ -65,82 +64,55 @@ class LabeledText(Struct, frozen=True):
             yield Segment.line()
 
 
-class PlaceLimit:
-    """How many places each Code line of one screen lists."""
+def lay_out_places(rows: Sequence[Sequence[str]], console: Console, width: int) -> Iterator[str]:
+    """
+    Align rows that end in a FILE:LINE, a function and a fact. Only the fact wraps.
 
-    def __init__(self, max_places: int = MAX_SCAN_PLACES) -> None:
-        self._max_places = max_places
-        self._needs_hint = max_places < MAX_DETAILED_PLACES
-
-    def lay_out(self, label: str, line: HolderLine, style: str = "none") -> PlaceList:
-        """Return a line's list. The first that leaves places out says how to see them."""
-        shown, hidden = split_places(line.places, self._max_places)
-        count = count_places(hidden)
-        if hidden and self._needs_hint:
-            self._needs_hint = False
-            _, never_shown = split_places(line.places, MAX_DETAILED_PLACES)
-            which = "them" if hidden[1:] else "it"
-            count += f"; --details lists {'more' if never_shown else which}"
-        return PlaceList(label, line, shown, count, style)
+    An editor can open FILE:LINE only if it is in one piece.
+    """
+    placed = [row[:-1] for row in rows if row[-3]] or [row[:-1] for row in rows]
+    widths = [max(map(cell_len, cells)) + GUTTER for cells in zip(*placed, strict=True)]
+    for row in rows:
+        *cells, fact = row
+        head = "".join(map(set_cell_size, cells, widths, strict=True))
+        if not cells[-1]:  # a place outside any function, or only a sentence
+            head = set_cell_size(head, sum(widths[: -1 if cells[-2] else -2]))
+        if head.strip() and width - cell_len(head) < min(cell_len(fact), MIN_FACT_WIDTH):
+            if cell_len(head.rstrip()) > width:  # the terminal would break the function's name
+                head, fact = set_cell_size(head, sum(widths[:-1])), f"{cells[-1]}  {fact}"
+            yield head.rstrip()
+            head = " " * sum(widths[:-2]) + INDENT
+        room = max(MIN_TEXT_WIDTH, width - cell_len(head))
+        for line in Text(fact).wrap(console, room, overflow="fold"):
+            yield head + line.plain
+            head = " " * cell_len(head)
 
 
 class PlaceList(Struct, frozen=True):
-    """A Code line's places, one per line, with their functions and facts aligned."""
+    """A Code line's places, one per line."""
 
     label: str
     """The label, including its padding."""
     line: HolderLine
-    shown: Sequence[ListedPlace]
-    hidden: str
-    """The count of the other places."""
+    max_places: int
     style: str = "none"
 
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
-        label = self.label
-        for head, text in self._lay_out(options.max_width - cell_len(label)):
-            yield Segment(label, Style.parse(self.style))
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Text]:
+        line, label = self.line, self.label
+        shown, hidden = split_places(line.places, self.max_places)
+        more = count_places(hidden)
+        if hidden and self.max_places < MAX_DETAILED_PLACES:
+            more += " (see --details)"
+        rows = [("", "", f"{line.subject}:")] if line.subject else []
+        rows += map(format_place, shown)
+        rows += (("", "", text) for text in (more, line.remark) if text)
+        for text in lay_out_places(rows, console, options.max_width - cell_len(label)):
+            yield NoWrapText.assemble((label, self.style), text)
             label = " " * cell_len(label)
-            # Only the text wraps. An editor can open FILE:LINE only if it is in one piece.
-            room = max(MIN_TEXT_WIDTH, options.max_width - cell_len(label + head))
-            first, *others = Text(text).wrap(console, room, overflow="fold")
-            yield Segment(f"{head}{first.plain}\n")
-            yield from (Segment(f"{label}{' ' * cell_len(head)}{it.plain}\n") for it in others)
-
-    def _lay_out(self, width: int) -> Iterator[tuple[str, str]]:
-        """Yield each line as the start that must stay whole, and the text after it."""
-        line, rows = self.line, list(map(format_place, self.shown))
-        location_width = max(cell_len(location) for location, _, _ in rows) + GUTTER
-        function_width = max(cell_len(function) for _, function, _ in rows) + GUTTER
-        heads = [
-            set_cell_size(location, location_width)
-            + (set_cell_size(function, function_width) if function else "")
-            for location, function, _ in rows
-        ]
-        needed = (min(cell_len(fact), MIN_FACT_WIDTH) for _, _, fact in rows)
-        is_narrow = any(
-            cell_len(head) + need > width for head, need in zip(heads, needed, strict=True)
-        )
-        if line.subject:
-            yield "", f"{line.subject}:"
-        for head, (location, function, text) in zip(heads, rows, strict=True):
-            if not is_narrow:
-                yield head, text
-                continue
-            title, below = f"{location}{' ' * GUTTER}{function}", [text]
-            if cell_len(title) + GUTTER + cell_len(text) <= width:  # it fits without the alignment
-                yield title.rstrip() + " " * GUTTER, text
-                continue
-            if cell_len(title) > width:  # the terminal would break the function's name
-                title, below = location, [function, text]
-            yield title, ""
-            if any(below):
-                yield INDENT, (" " * GUTTER).join(filter(None, below))
-        for text in filter(None, [self.hidden, line.remark]):
-            yield "", text
 
 
 def message_parts(
-    messages: Iterable[Message], limit: PlaceLimit | None = None, min_width: int = 0
+    messages: Iterable[Message], max_places: int = MAX_SCAN_PLACES, min_width: int = 0
 ) -> Iterator[RenderableType]:
     """Yield the messages with their colored labels aligned."""
     messages = list(messages)
@@ -149,29 +121,29 @@ def message_parts(
     width = max([min_width, *(len(message.label) + GUTTER for message in messages)])
     for message in messages:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
-        yield from render_aligned(message.lines, limit)
+        yield from render_aligned(message.lines, max_places)
         if message.lines and message is not messages[-1]:
             yield Text("")
 
 
-def line_parts(lines: Sequence[HolderLine], limit: PlaceLimit) -> list[RenderableType]:
+def line_parts(lines: Sequence[HolderLine], max_places: int) -> list[RenderableType]:
     """Render Holder and Code lines that belong to no message, as a paragraph."""
-    return [Text(""), *render_aligned(lines, limit)] if lines else []
+    return [Text(""), *render_aligned(lines, max_places)] if lines else []
 
 
-def render_aligned(lines: Sequence[HolderLine], limit: PlaceLimit | None) -> list[RenderableType]:
+def render_aligned(lines: Sequence[HolderLine], max_places: int) -> list[RenderableType]:
     """Render the lines about one subject, with their texts in one column."""
     width = max((len(f"{INDENT}{line.label}: ") for line in lines), default=0)
-    return [render_line(line, limit, width) for line in lines]
+    return [render_line(line, max_places, width) for line in lines]
 
 
 def render_line(
-    line: HolderLine, limit: PlaceLimit | None = None, label_width: int = 0
+    line: HolderLine, max_places: int = MAX_SCAN_PLACES, label_width: int = 0
 ) -> RenderableType:
     """Render an indented Holder, Code or Fix line."""
     label = f"{INDENT}{line.label}: ".ljust(max(LINE_LABEL_WIDTH, label_width))
     if line.places:
-        return (limit or PlaceLimit()).lay_out(label, line)
+        return PlaceList(label, line, max_places)
     if line.is_command:
         return NoWrapText(label + line.text)
     return LabeledText(label, line.text, keeps_words=line.label == CODE)
@@ -244,9 +216,10 @@ class NumberedSteps(Struct, frozen=True):
         for label, step in zip(labels, self.steps, strict=True):
             yield from [Text(label)] if is_stacked else ()
             head = " " * STACKED_INDENT if is_stacked else set_cell_size(label, column)
-            width, indent = options.max_width, STACKED_INDENT + len(INDENT)
-            lines = wrap_shell_command(step.command, width, cell_len(head), indent)
-            yield NoWrapText.assemble(head, ("\n".join(lines), COMMAND_STYLE))
+            lines = wrap_shell_command(step.command, options.max_width - cell_len(head))
+            yield NoWrapText.assemble(
+                head, (f"\n{' ' * cell_len(head)}".join(lines), COMMAND_STYLE)
+            )
 
 
 def unclassified_parts(

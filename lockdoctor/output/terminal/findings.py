@@ -34,7 +34,7 @@ from lockdoctor.output.rows import (
     lock_rows,
 )
 from lockdoctor.output.status import verdict_tone
-from lockdoctor.output.terminal.blocks import INDENT, LabeledText
+from lockdoctor.output.terminal.blocks import INDENT, LabeledText, lay_out_places
 from lockdoctor.output.terminal.layout import NoWrapText
 from lockdoctor.output.terminal.table import (
     GUTTER,
@@ -50,8 +50,6 @@ from lockdoctor.output.terminal.table import (
 MAX_REMARKS = 4
 """How many remarks a group gets without --all."""
 
-MIN_ROOM = 30
-"""If a place leaves less room, its fact goes on the next line."""
 
 LABEL_WIDTH = len("CRITICAL") + GUTTER
 
@@ -210,7 +208,7 @@ def _footer_parts(
     cautions = [*(row.holder.caution for row in rows), *(_STACK_CAUTION for it in rows if it.stack)]
     name_width = max((cell_len(holder.name) + GUTTER for holder in listed), default=0)
     entries = [
-        set_cell_size(holder.name, name_width) + log
+        set_cell_size(holder.name + (":" if log else ""), name_width) + log
         for holder in listed
         for log in [format_log(log, log_directory) for log in holder.logs] or [""]
     ]
@@ -229,7 +227,9 @@ class CodeTable(Struct, frozen=True):
     families: Sequence[CodeFamily]
     is_cut: bool
 
-    def __rich_console__(self, _: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
+    def __rich_console__(
+        self, console: Console, options: ConsoleOptions
+    ) -> Iterator[RenderableType]:
         lines = [*_list_code_lines(family) for family in self.families]
         for short_count in range(3):  # first shorten nothing, then the names, then the paths too
             cells = [(*map(last_segments, it[:short_count]), *it[short_count:]) for it in lines]
@@ -239,13 +239,8 @@ class CodeTable(Struct, frozen=True):
         hints = ["A hang keeps a lock even if its release is deferred."]
         hints += ["`show LOCK --source DIR` lists more."] if self.is_cut else []
         yield LabeledText("Code".ljust(LABEL_WIDTH), Text(" ".join(hints), "dim"), "bold")
-        for label, location, function, fact in cells:
-            texts = (label, location, function) if location else (label,)
-            head = INDENT + "".join(map(set_cell_size, texts, widths, strict=False))
-            if location and options.max_width - cell_len(head) < min(cell_len(fact), MIN_ROOM):
-                yield NoWrapText(head)
-                head = " " * (2 * len(INDENT) + widths[0])
-            yield LabeledText(head, fact)
+        for line in lay_out_places(cells, console, options.max_width - len(INDENT)):
+            yield NoWrapText(INDENT + line)
 
 
 def _list_code_lines(family: CodeFamily) -> Iterator[tuple[str, str, str, str]]:

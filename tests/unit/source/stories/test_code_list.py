@@ -287,7 +287,7 @@ def test_scan_lists_four_places_and_show_and_details_twenty():
     brief, detailed, shown = (page(parts, 100) for parts in screens)
 
     assert [text.count("release is") for text in (brief, detailed, shown)] == [4, 20, 20]
-    assert "20 more places, which defer their release; --details lists more\n" in brief
+    assert "20 more places, which defer their release (see --details)\n" in brief
     assert "4 more places, which defer their release\n" in shown
 
 

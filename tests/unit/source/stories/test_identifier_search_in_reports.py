@@ -55,7 +55,7 @@ def test_scan_shows_four_holders_and_then_two_helpers():
         *(f"job{n} passes the name to take" for n in range(4)),
         "take calls lock",
         "giveBack calls release",
-        "more place; --details lists it",
+        "more place (see --details)",
     ]
     assert "job4" in shown
 
