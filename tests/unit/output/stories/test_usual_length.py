@@ -29,4 +29,4 @@ def test_holds_of_the_same_family_are_only_similar(incident, hold_s, timed, sent
     cluster.clock.advance(120)
 
     assert f"{sentence} {hold_s}s" in unwrapped(incident.run("show /tracks/east-1"))
-    assert f": {in_plan} {hold_s}s" in incident.run("revoke /tracks/east-1 --dry-run")
+    assert f", {in_plan} {hold_s}s)?" in incident.run("revoke /tracks/east-1", "\n")
