@@ -102,14 +102,15 @@ def test_two_leaders_do_not_crowd_out_the_step_that_frees_a_leak(incident):
     assert [key.rpartition("/")[0] for key in before - keys_of(incident)] == ["/controller/job"]
 
 
-def test_suggestion_of_revoke_selects_only_the_other_locks(incident):
+def test_suggestion_of_revoke_asks_about_it_last_and_alone(incident):
     incident.lock(MUTEX)
     before = set(incident.cluster.key_names)
     incident.lock("/controller/job")
 
     (step,) = revoke_steps(incident.run("revoke --prefix /controller/ --yes"))
-    incident.run(step, f"/controller/job\n{MUTEX}\n")
+    screen = incident.run(step, "/controller/job\n\n")
 
+    assert "named like a leader" in screen.partition("[2/2]")[2]
     assert set(incident.cluster.key_names) == before
 
 

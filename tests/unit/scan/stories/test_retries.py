@@ -60,7 +60,9 @@ def poll_a_job(incident):
 def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(incident, line):
     leaker, job = poll_a_job(incident)
 
-    (step,) = revoke_steps(incident.run(f"{line} --max-hold 35s", typed="\n"))
+    step, *for_the_job = revoke_steps(incident.run(f"{line} --max-hold 35s", typed="\n"))
+    # The job's age is not known, so a script leaves it to a prompt.
+    assert [it.split()[2] for it in for_the_job] == ["--prefix"] * ("--yes" in line)
     assert step.split()[2] == ("--prefix" if line.startswith("scan") else "/l/orders")
     assert f"/l/orders/{leaker:x}" in keys_of(incident)
 
