@@ -8,7 +8,6 @@ from functools import cached_property
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from lockdoctor.commands.check.holder_locks import HolderLocks
 from lockdoctor.commands.check.metrics import ExceededLimit, MetricLimits, Metrics, compute_metrics
 from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.locks.locks import Kind
@@ -76,11 +75,6 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         return compute_metrics(
             self.report, self.took_s, self.remediation.action_count if self.remediation else 0
         )
-
-    @cached_property
-    def holder_locks(self) -> HolderLocks:
-        """Return the index of each holder's locks. All the findings of a message share it."""
-        return HolderLocks(self.report, self.policy)
 
     @cached_property
     def exceeded_limits(self) -> tuple[ExceededLimit, ...]:

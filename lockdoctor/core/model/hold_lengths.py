@@ -274,15 +274,6 @@ class HoldRecord(Struct, frozen=True, dict=True):
             family=b"" if is_one_lock else family_pattern(lock.name),
         )
 
-    def were_reported_together(self, now: float) -> bool:
-        """Return whether the recent reported holds all overlapped, as one fault's leaks do."""
-        recent = [past for past in self.reported if now - past.ended_at < RECURRENCE_WINDOW_S]
-        return bool(recent) and _holds_overlap(
-            [past.lock for past in recent],
-            last_began_at=max(past.ended_at - past.at_least_s for past in recent),
-            first_ended_at=min(past.ended_at for past in recent),
-        )
-
     def measure(self, ending: Ending) -> HoldBounds | None:
         """Return bounds on the measured holds with the given ending; None if there are none."""
         measured = [past for past in self._with_ending(ending) if past.is_measured]

@@ -362,6 +362,13 @@ class Finding(NamedTuple):
         return self.cycle is not None and self.verdict.kind is not VerdictKind.DEADLOCK
 
     @property
+    def may_be_data(self) -> bool:
+        """Whether the finding's key might be application data rather than part of a lock."""
+        keys = self.lock.lock.keys if self.lock else ()
+        own = (key for key in keys if key.key == self.verdict.key)
+        return self.lock is not None and any(map(self.lock.lock.may_be_data, own))
+
+    @property
     def blocked_waiters(self) -> int:
         """The number of waiters behind the finding's key; for a deadlock, behind all its locks."""
         if self.verdict.kind in DEADLOCK_VERDICTS:

@@ -246,15 +246,6 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         )
 
     @cached_property
-    def findings_by_holder(self) -> Mapping[LeaseId, list[Finding]]:
-        """The findings on held locks, in the same order, by the lease of the lock's holder."""
-        by_lease: dict[LeaseId, list[Finding]] = {}
-        for finding in self.located_findings:
-            if holder := finding.lock.lock.holder if finding.lock else None:
-                by_lease.setdefault(holder.lease_id, []).append(finding)
-        return by_lease
-
-    @cached_property
     def findings(self) -> tuple[Verdict, ...]:
         """The verdicts of all findings, in the order of `located_findings`."""
         return tuple(finding.verdict for finding in self.located_findings)

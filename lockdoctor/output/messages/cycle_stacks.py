@@ -52,7 +52,7 @@ def describe_lock_waits(
             remarks += [f"{count(hidden, 'more stack')}."] if hidden else []
             remarks.append(HOW_TO_READ)
         stack = " < ".join(map(_format_frame, waiters.frames[:MAX_STACK_FRAMES]))
-        yield f"{stack}\n{' '.join(remarks)}"
+        yield f"Lock < {stack}\n{' '.join(remarks)}"
 
 
 def _is_under_lock(waiters: LockWaiters, places: Sequence[ListedPlace]) -> bool:

@@ -11,10 +11,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.formatting import format_future_time
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.model.verdict import (
     END_LEAKED_SESSIONS,
+    LOCK_LEAKS,
+    STUCK_VERDICTS,
     Confidence,
     Verdict,
     VerdictKind,
@@ -30,7 +33,6 @@ from lockdoctor.core.report.findings import (
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.code_lines import find_code_list
-from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
     find_own_finding,
     underlying_leak,
@@ -67,6 +69,9 @@ MAX_PIDS = 40
 
 NEEDS_NO_SEARCH = frozenset({Situation.HOLDER_EXITED, Situation.MAY_BE_WAITING, Situation.OTHER})
 """The situations in which the holder's process would explain nothing."""
+
+_FREED_VERDICTS = LOCK_LEAKS | {VerdictKind.ETERNAL_LOCK, VerdictKind.SELF_DEADLOCK}
+"""With any other verdict, such as a late renewal, the holder may well be working."""
 
 _FIX_ORDER = Step(
     "After a deadlock", text="acquire locks in the same order everywhere.", purpose=Purpose.FIX
@@ -145,18 +150,16 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     verdict, lock = underlying_leak(finding)
     if lock is None:
         return None
-    if finding.cycle:
-        command = _name_in_revoke(lock, report, verdict)
-    elif lock.is_not_kept_alive and not lock.leak:
+    if lock.is_not_kept_alive and not (lock.leak or finding.cycle):
         return _free_now(finding, report)
-    else:
-        suggestions = suggest_commands(finding, report.user_flags, report.notes)
-        command = next((other.lines[0] for other in suggestions if other.is_revoke), None)
+    if finding.may_be_data or not (finding.cycle or finding.verdict.kind in _FREED_VERDICTS):
+        return None
+    if verdict.kind is VerdictKind.SELF_DEADLOCK:
+        return _break_self_deadlock(verdict, lock, report)
+    command = _name_in_revoke(lock, report, verdict)
     if command is None or len(command) > MAX_STEP_CHARS:
         return None
     label, note = "Free the lock", "asks first"
-    if verdict.kind is VerdictKind.SELF_DEADLOCK:
-        return Step("Break it", command, note, purpose=Purpose.REVOKE)
     # A hold may be late only because it waited for a lock. In a cycle, `revoke` asks which it is.
     if finding.cycle or any(lock.lock.name in it for it in report.session_waits.retry_cycles):
         label = "If it has leaked or is deadlocked"
@@ -169,6 +172,19 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     return Step(label, command, note, purpose=Purpose.REVOKE)
 
 
+def _break_self_deadlock(verdict: Verdict, lock: LockReport, report: Report) -> Step:
+    """Suggest revoking the session that waits behind its own key."""
+    # If only the held key were deleted, the pending Lock call would succeed, and the client would
+    # continue as if it held both locks.
+    lease_id, flags = verdict.leases[0], {"--how": Action.REVOKE.value}
+    trace = lock.traces.get(lease_id)
+    # If this user cannot list the lease's keys, `revoke` must search the prefix for them.
+    prefixes = [] if trace and trace.attached_keys else [lock.prefix]
+    user_flags = report.user_flags.for_several_locks()
+    command = commands.revoke_command(user_flags, [lease_id], flags, prefixes=prefixes)
+    return Step("Break it", command, "asks first", purpose=Purpose.REVOKE)
+
+
 def _name_in_revoke(lock: LockReport, report: Report, verdict: Verdict | None = None) -> str | None:
     release = commands.prepare_release(lock, report.user_flags, verdict, report.notes)
     return commands.release_command(release, report.user_flags) if release else None
@@ -177,7 +193,9 @@ def _name_in_revoke(lock: LockReport, report: Report, verdict: Verdict | None = 
 def is_offered(lock: LockReport, report: Report) -> bool:
     """Return whether a `revoke` of the lock's prefix would ask about it, and is good advice."""
     is_poor_advice = lock.is_presumed_leader or commands.is_rewritten_often(lock)
-    return not is_poor_advice and is_asked_by_prefix(lock, report.notes)
+    # A long TTL alone is no reason to free a lock.
+    is_stuck = lock.is_not_kept_alive or any(it.kind in STUCK_VERDICTS for it in lock.verdicts)
+    return is_stuck and not is_poor_advice and is_asked_by_prefix(lock, report.notes)
 
 
 def ask_about_each(

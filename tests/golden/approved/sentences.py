@@ -5,12 +5,14 @@ from collections.abc import Callable, Iterable, Iterator
 from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.model.verdict import Advice, WatchLonger
 from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS
 from lockdoctor.core.write_policy.reasons import TreatSkip
-from lockdoctor.output.messages.finding_commands import suggest_commands
+from lockdoctor.output.messages.finding_steps import release_step
 from lockdoctor.output.messages.findings import finding_headline
 from lockdoctor.output.messages.process_details import describe_counters, process_lines
 from lockdoctor.output.messages.reasons import explain_verdict
 from lockdoctor.output.messages.remedies import RELEASE_ADVICE, remedy_text
+from lockdoctor.output.messages.repairs import list_repairs
 from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.status import STATUS_KINDS, verdict_status
 from lockdoctor.remediation.cautions import list_effects
@@ -66,9 +68,8 @@ def statuses() -> Iterator[str]:
 def suggested(findings: Iterable[tuple[str, Finding]]) -> Iterator[str]:
     for title, finding in findings:
         yield title
-        for step in suggest_commands(finding):
-            yield f"  {step.purpose}"
-            yield from (f"    {line}" for line in step.lines)
+        steps = *list_repairs(finding, NO_USER_FLAGS), release_step(finding, a_report())
+        yield from (f"  {step.label}: {step.command}" for step in steps if step)
 
 
 def treated() -> Iterator[str]:

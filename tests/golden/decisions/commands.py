@@ -5,6 +5,7 @@ import re
 import tempfile
 from pathlib import Path
 
+from lockdoctor.commands.revoke import runner
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import a_clock
 
@@ -38,3 +39,14 @@ def fill_in(command, scene, clients):
     for lease_id, letter in list(clients.letters.items())[:3]:
         command = re.sub(rf"/{letter}\b", f"/{lease_id:016x}", command)
     return command.replace("LEASE", lease)
+
+
+def spy_on_plans(patch, plans):
+    """Append each plan that `revoke` shows to `plans`."""
+    render = runner.render_revoke_plan
+
+    def record(plan, *args, **options):
+        plans.append(plan)
+        return render(plan, *args, **options)
+
+    patch.setattr(runner, "render_revoke_plan", record)

@@ -18,7 +18,6 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.commands.revoke import runner
 from lockdoctor.remediation import prompt
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from tests.golden.decisions.commands import (
@@ -29,6 +28,7 @@ from tests.golden.decisions.commands import (
     build_config,
     fill_in,
     read_empty_history,
+    spy_on_plans,
 )
 from tests.golden.decisions.cycle_kinds import CYCLE_KINDS
 from tests.golden.decisions.scenes import SCENES, SESSION_SCENES, Clients
@@ -151,16 +151,6 @@ def summarize(writes):
     for verb, subject in writes:
         by_verb.setdefault(verb, []).append(subject)
     return [" ".join([verb, *subjects]) for verb, subjects in by_verb.items()] or ["no write"]
-
-
-def spy_on_plans(patch, plans):
-    render = runner.render_revoke_plan
-
-    def record(plan, *args, **options):
-        plans.append(plan)
-        return render(plan, *args, **options)
-
-    patch.setattr(runner, "render_revoke_plan", record)
 
 
 def spy_on_writes(patch, writes):

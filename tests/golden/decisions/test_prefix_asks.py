@@ -9,9 +9,8 @@ from lockdoctor.commands.scan import runner
 from lockdoctor.core.locks.locks import Kind, Seniority
 from lockdoctor.core.write_policy.queued_key import is_asked_by_prefix
 from lockdoctor.scan.bootstrap import execute_scan
-from tests.golden.decisions.commands import build_config, read_empty_history
+from tests.golden.decisions.commands import build_config, read_empty_history, spy_on_plans
 from tests.golden.decisions.scenes import SCENES, Clients
-from tests.golden.decisions.test_decisions import spy_on_plans
 from tests.support.commands.incident import open_incident
 
 pytestmark = pytest.mark.slow

@@ -1,11 +1,9 @@
 """Build the lines under a finding in a message: the holder, the code, the fix and next steps."""
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
 
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
-from lockdoctor.commands.check.notify.findings import list_force_released
 from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import (
     SESSIONS_SUBJECT,
@@ -15,30 +13,22 @@ from lockdoctor.commands.check.notify.model import (
     Message,
 )
 from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
-from lockdoctor.commands.check.summary import find_recurrence
-from lockdoctor.core.formatting import brief_name
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
-from lockdoctor.output.messages.finding_steps import ask_about_each, healthy_step, unknown_key_step
-from lockdoctor.output.messages.findings import MAX_LISTED, join_names
-from lockdoctor.output.messages.holder import is_holder_known
+from lockdoctor.output.messages.finding_steps import (
+    ask_about_each,
+    list_cycle_steps,
+    unknown_key_step,
+)
 from lockdoctor.output.messages.search_steps import find_process
-from lockdoctor.output.messages.situations import PROVEN, RELEASABLE, Situation
+from lockdoctor.output.messages.situations import Situation
 from lockdoctor.output.messages.steps import INSPECT, Step, is_short, rescan_command
 from lockdoctor.output.messages.suggested_commands import scan_command, show_command
 lazy from lockdoctor.remediation.cautions import TWO_HOLDERS
 lazy from lockdoctor.remediation.messages import describe_action_result  # only with --treat
-
-MIN_RECURRENCES = 3
-"""
-After this many reports of a lock family, its messages suggest `init` as the first step.
-
-Locks that are reported repeatedly are often healthy long jobs, and `init` stops the warnings by
-setting a limit. If one of them was force-released, the next is more likely to be a leak too.
-"""
 
 
 def find_block(change: Change, message: Message) -> Block | None:
@@ -73,22 +63,27 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
-    steps = _list_steps(block, check)
+    steps = _list_steps(block, change, message)
     if is_brief:
         is_sessions = block.situation is Situation.SESSION_LEAK  # finding the process is its cure
         return block_lines(block, steps[:1] if is_sessions else _keep_through_revokes(steps))
-    lines = []
-    recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
-    is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
-    record = block.finding.lock.record if block.finding.lock else None
-    is_one_fault = record is not None and record.were_reported_together(message.at)
-    may_be_job = block.situation not in PROVEN and not notification.is_outlier
-    was_freed = bool(list_force_released(block.finding, message.at))
-    if init and init in steps and is_recurring and may_be_job and not (is_one_fault or was_freed):
-        steps.remove(init)
-        lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
-    lines += block_lines(block, steps)
-    return [*lines, *login_lines(block), *_describe_write_access(steps, check.report)]
+    return [
+        *block_lines(block, steps),
+        *login_lines(block),
+        *_describe_write_access(steps, check.report),
+    ]
+
+
+def _list_steps(block: Block, change: Change, message: Message) -> list[Step]:
+    """Return a finding's steps. Those for a whole cycle go only under its first alert."""
+    cycle, report = block.finding.cycle, block.report
+    if cycle is None:
+        return block.steps
+    leads = (alert.lead for alert in message.alerts if not alert.event.is_end)
+    in_cycle = (it for it in leads if (own := it.notification.finding) and own.cycle)
+    first = next((it for it in in_cycle if it.notification.lock_name in cycle.locks), change)
+    locks = report.cycles[cycle.first_lock]
+    return list_cycle_steps(locks, cycle, report) if first is change else []
 
 
 def list_facts(change: Change, message: Message) -> list[str]:
@@ -143,33 +138,6 @@ def _show_step(lock: Lock, report: Report) -> Step:
     limit = format_duration(MIN_UNRENEWED_S)
     command = show_command(lock, report.user_flags, {"--max-hold": limit})
     return Step(f"If its job takes under {limit}", command)
-
-
-def _list_steps(block: Block, check: CheckResult) -> list[Step]:
-    """
-    Return a finding's steps. If the holder's process is known, a restart follows the revoke.
-
-    Each has a cost: a holder may keep running after a revoke, and a restart ends its other jobs.
-    """
-    steps, position = list(block.steps), len(_keep_through_revokes(block.steps))
-    if position and block.situation in RELEASABLE and is_holder_known(block.finding, block.report):
-        steps.insert(
-            position, Step("Or restart the holder", text=_describe_restart_cost(block, check))
-        )
-    return steps
-
-
-def _describe_restart_cost(block: Block, check: CheckResult) -> str:
-    """Say that a restart interrupts the holder's other work, and name the locks known for it."""
-    cost = "that interrupts its other work"
-    lock = block.finding.lock.lock if block.finding.lock else None
-    if lock is None or lock.holder is None:
-        return f"{cost}."
-    names = check.holder_locks.find_names(lock.holder.lease_id)
-    others = (brief_name(name) for name in names if name != lock.name)
-    if first := list(islice(others, MAX_LISTED)):
-        cost += f", including {join_names(first, len(names) - (lock.name in names))}"
-    return f"{cost}."
 
 
 def _advise_without_verdict(change: Change, check: CheckResult) -> list[Step]:

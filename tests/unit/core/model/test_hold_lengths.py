@@ -5,7 +5,6 @@ from random import Random
 import pytest
 
 from lockdoctor.core.evidence.queue import Ending
-from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.model.hold_lengths import (
     KEPT_HOURS,
     KEPT_REPORTED,
@@ -56,27 +55,3 @@ def test_kept_holds_are_few_and_give_the_same_figures(seed: int) -> None:
 
     assert figures(thinned) == figures(whole)
     assert len(kept) < 300
-
-
-@pytest.mark.parametrize(
-    ("second_name", "second_began_at", "is_one_fault"),
-    [(b"/t/2", 999.0, True), (b"/t/2", 1000.0, False), (b"/t/1", 999.0, False)],
-    ids=["overlap", "one after the other", "same lock"],
-)
-def test_holds_are_one_fault_only_if_they_are_of_different_locks_and_overlap(
-    second_name: bytes, second_began_at: float, *, is_one_fault: bool
-) -> None:
-    """A run can find a lock's first key gone only after its next hold has begun."""
-    spans = (b"/t/1", 0.0, 1000.0), (second_name, second_began_at, 2000.0)
-    holds = tuple(
-        a_past_hold(
-            number,
-            ended_at - began_at,
-            lock=LockId(name, Recipe.GO_MUTEX),
-            ended_at=ended_at,
-            was_reported=True,
-        )
-        for number, (name, began_at, ended_at) in enumerate(spans)
-    )
-
-    assert HoldRecord(holds).were_reported_together(now=3000.0) is is_one_fault

@@ -48,10 +48,10 @@ def test_each_deadlocked_job_of_one_process_is_shown_for_its_own_lock():
 
     (text,) = stacks(report, b"/my-lock/a")
     assert text.splitlines() == [
-        "vessel (main.go:20) < planCrew (main.go:41)",
+        "Lock < vessel (main.go:20) < planCrew (main.go:41)",
         f"1 goroutine waits in Lock there, for 10m+. {HOW_TO_READ}",
     ]
-    assert stacks(report, b"/my-lock/b")[0].startswith("crew (main.go:30) < planVessel")
+    assert stacks(report, b"/my-lock/b")[0].startswith("Lock < crew (main.go:30) < planVessel")
     assert "planVessel (main.go:61)" in page(scan_parts(report, View()))
 
 
@@ -73,7 +73,7 @@ def test_requests_of_a_shared_session_are_grouped_and_the_longest_waits_come_fir
 
     texts = stacks(scan(ONE_PROCESS + "".join(requests) + again), b"/my-lock/a")
 
-    assert [text.split()[0] for text in texts] == ["handle4", "handle3", "handle2"]
+    assert [text.split()[2] for text in texts] == ["handle4", "handle3", "handle2"]
     assert "2 goroutines wait in Lock there, one for 38m+." in texts[0]
     assert f"{5 - MAX_WAITING_STACKS} more stacks." in texts[-1]
 

@@ -12,40 +12,47 @@ from lockdoctor.core.locks.locks import Basis, Kind, Recipe
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
-from lockdoctor.output.messages.finding_commands import suggest_commands
+from lockdoctor.output.messages.finding_steps import release_step
+from lockdoctor.output.messages.repairs import list_repairs
 from lockdoctor.output.messages.suggested_commands import (
     DEFAULT_MAX_TARGETS,
     add_connection_flags,
     revoke_command,
 )
-from tests.support.factories.report_examples import a_deadlock, an_eternal_lock, leaked_sessions
-from tests.support.factories.reports import a_finding, a_key, a_lock, a_lock_report, a_verdict
+from tests.support.factories.report_examples import an_eternal_lock, leaked_sessions
+from tests.support.factories.reports import (
+    a_finding,
+    a_key,
+    a_lock,
+    a_lock_report,
+    a_report,
+    a_verdict,
+)
 
-INSPECT = "etcdctl lease timetolive --keys 32698f1c0a1b2c3d"
+
+def _lines(finding: Finding, user_flags: UserFlags = NO_USER_FLAGS) -> list[str]:
+    report = replace(a_report(), user_flags=user_flags)
+    steps = *list_repairs(finding, user_flags), release_step(finding, report)
+    return [step.command for step in steps if step]
 
 
-def _lines(finding: Finding) -> list[str]:
-    return [line for step in suggest_commands(finding) for line in step.lines]
-
-
+COMPARE = "etcdctl endpoint hashkv --cluster"
 REVOKE = "lockdoctor revoke"
 NAME = a_lock().name.decode()
 
 
-def test_leak_suggests_inspecting_then_revoking() -> None:
+def test_leak_suggests_revoking_its_lock() -> None:
     leak = a_lock_report()
     limited = replace(leak, max_hold_s=90.0)
     suspected = a_lock_report(None, a_verdict(VerdictKind.SUSPECTED_LEAK))
 
-    assert _lines(a_finding(leak)) == [INSPECT, f"{REVOKE} {NAME}"]
-    assert _lines(a_finding(limited))[1] == f"{REVOKE} {NAME}"  # its config has the limit
-    assert _lines(a_finding(suspected))[1] == f"{REVOKE} {NAME}"
-    assert [step.is_revoke for step in suggest_commands(a_finding(leak))] == [False, True]
+    assert _lines(a_finding(leak)) == [f"{REVOKE} {NAME}"]
+    assert _lines(a_finding(limited)) == [f"{REVOKE} {NAME}"]  # its config has the limit
+    assert _lines(a_finding(suspected)) == [f"{REVOKE} {NAME}"]
 
 
 def test_leaseless_key_is_selected_with_lock_key() -> None:
     assert _lines(a_finding(an_eternal_lock(b"-it's"))) == [
-        """etcdctl get -w json -- '-it'"'"'s'""",
         f"""{REVOKE} --lock-key '-it'"'"'s'""",
     ]
 
@@ -63,12 +70,8 @@ def test_key_that_may_be_data_gets_no_revoke_command() -> None:
         for lock in (own, blocked):
             for kind in VerdictKind:
                 report = a_lock_report(lock, a_verdict(kind, lock=lock))
-                (line,) = _lines(a_finding(report))
 
-                inspect_prefix = (
-                    "etcdctl get -w json --" if key is bare else "etcdctl lease timetolive --keys"
-                )
-                assert line.startswith(inspect_prefix)
+                assert set(_lines(a_finding(report))) <= {COMPARE}
 
 
 def test_configured_kind_is_repeated_in_the_revoke_command() -> None:
@@ -97,39 +100,26 @@ def test_possibly_active_holder_gets_no_revoke_command(kind: VerdictKind) -> Non
         kind, lock=lock, key=lock.waiters[0].key, leases=(lock.waiters[0].lease_id,)
     )
 
-    assert _lines(a_finding(a_lock_report(lock, verdict))) == [INSPECT]
-
-
-def test_deadlock_suggests_no_lease_to_revoke() -> None:
-    deadlock, *others = a_deadlock().located_findings
-    (stuck,) = (finding for finding in others if not finding.cycle)
-
-    assert _lines(deadlock) == [
-        "etcdctl lease timetolive --keys 00000000000000b1",
-        "etcdctl lease timetolive --keys 00000000000000b2",
-    ]
-    assert _lines(stuck)[-1] == "lockdoctor revoke /my-lock/c"
+    assert _lines(a_finding(a_lock_report(lock, verdict))) == []
 
 
 def test_negative_lease_id_follows_a_double_dash() -> None:
     """A client may choose any 64-bit ID, and etcdctl would parse its minus sign as a flag."""
     lock = a_lock(holder=a_key(lease_id=-5))
+    overdue = a_lock_report(lock, a_verdict(VerdictKind.OVERDUE, lock=lock))
 
-    assert _lines(a_finding(a_lock_report(lock))) == [
-        "etcdctl lease timetolive --keys -- -000000000000005",
-        f"{REVOKE} {NAME}",
-    ]
+    assert _lines(a_finding(overdue)) == ["etcdctl lease revoke -- -000000000000005"]
     assert revoke_command(NO_USER_FLAGS, [-5], {"--dry-run": True}) == (
         f"{REVOKE} --dry-run -- -000000000000005"
     )
 
 
 @pytest.mark.parametrize("kind", [VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP])
-def test_session_leak_suggests_only_counting_leases(kind: VerdictKind) -> None:
+def test_session_leak_suggests_no_lease_to_revoke(kind: VerdictKind) -> None:
     """Some of the keyless leases may belong to a healthy pool."""
     verdict = replace(leaked_sessions(40), kind=kind)
 
-    assert _lines(Finding(verdict, None)) == ["etcdctl lease list | head -n 1"]
+    assert _lines(Finding(verdict, None)) == []
 
 
 def test_revoke_command_keeps_user_flags_but_drops_yes() -> None:
@@ -169,13 +159,7 @@ def test_command_is_completed_with_connection_flags(line: str, completed: str) -
 
 def test_every_command_of_a_finding_gets_connection_flags() -> None:
     user_flags = UserFlags(("--cluster", "lab"), ("--endpoints", "a:1"))
-    lines = [
-        line
-        for step in suggest_commands(a_finding(a_lock_report()), user_flags)
-        for line in step.lines
-    ]
+    dangling = a_lock_report(None, a_verdict(VerdictKind.DANGLING))
 
-    assert lines == [
-        f"ETCDCTL_ENDPOINTS=a:1 {INSPECT}",
-        f"{REVOKE} {NAME} --cluster lab",
-    ]
+    assert _lines(a_finding(a_lock_report()), user_flags) == [f"{REVOKE} {NAME} --cluster lab"]
+    assert _lines(a_finding(dangling), user_flags)[0] == f"ETCDCTL_ENDPOINTS=a:1 {COMPARE}"

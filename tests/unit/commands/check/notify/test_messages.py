@@ -47,10 +47,6 @@ def first_step(mail):
     return re.search(r"lockdoctor (\w+)", mail)[1]
 
 
-def test_init_comes_first_from_the_third_warning_on(cron):
-    assert list(map(first_step, run_jobs(cron, 4))) == ["show", "show", "init", "init"]
-
-
 def test_hold_of_twice_the_longest_of_three_gets_one_more_mail(cron):
     run_jobs(cron, 3)
     cron.cluster.block(JOB)
@@ -234,31 +230,6 @@ def restart_advice(cron, *leases):
     report = replace(check.report, seen_holders=dict.fromkeys(leases, seen))
     lines = cron.mail(replace(check, report=report)).splitlines()
     return list(dropwhile(lambda line: "lockdoctor revoke" not in line, lines))
-
-
-@pytest.mark.parametrize(
-    ("job", "is_same_session", "is_same_process", "is_named"),
-    [
-        (JOB, True, True, True),
-        (b"/unscanned/export", True, True, True),
-        (JOB, False, True, True),
-        (JOB, False, False, False),
-    ],
-)
-def test_restart_follows_the_revoke_and_names_the_holders_job(
-    cron, job, is_same_session, is_same_process, is_named
-):
-    cron.set_limits(job, max_hold_s=12 * 3600.0)
-    leak, _ = cron.cluster.block(b"/l/wallet")
-    lease = leak if is_same_session else cron.cluster.session(240)
-    cron.cluster.put(b"%s/%x" % (job, lease), lease_id=lease)
-    cron.cluster.put(b"/l/services/web-3", b"192.0.2.7:80", leak)
-
-    revoke, restart, *_ = restart_advice(cron, leak, *([lease] if is_same_process else []))
-
-    assert "restart" not in revoke
-    assert "restart" in restart
-    assert re.findall(r"/[\w/-]+", restart) == ([job.decode()] if is_named else [])
 
 
 def test_no_restart_is_offered_for_an_unknown_holder(cron):

@@ -75,10 +75,8 @@ def test_thirty_leaks_that_nobody_frees_cause_seven_mails_at_most(accounts, has_
     assert len(accounts.mails) <= 7
 
 
-@pytest.mark.parametrize(("is_freed", "first_step"), [(True, "show"), (False, "init")])
-def test_third_mail_doubts_a_leak_only_if_no_earlier_hold_was_force_released(
-    accounts, is_freed, first_step
-):
+@pytest.mark.parametrize("is_freed", [True, False])
+def test_third_mail_counts_the_earlier_holds_that_were_force_released(accounts, is_freed):
     for _ in range(2):
         name = accounts.hold()
         accounts.check_until_mailed(name)
@@ -92,7 +90,6 @@ def test_third_mail_doubts_a_leak_only_if_no_earlier_hold_was_force_released(
 
     accounts.check_until_mailed(name)
 
-    assert re.search(r"lockdoctor (\w+)", accounts.mails[-1])[1] == first_step
     assert ("2 similar locks were force-released." in accounts.mails[-1]) is is_freed
 
 

@@ -3,11 +3,9 @@
 import itertools
 import re
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
-from lockdoctor.commands.check.notify import messages
 from tests.support.commands.incident import keys_of, revoke_steps
 from tests.support.http_sink import http_sink
 
@@ -154,7 +152,7 @@ def test_deadlocks_have_a_cap_of_their_own_that_holds_back_no_leak(incident, con
 
     assert ["may be deadlocked" in mail for mail in mails] == [True, True, True, True, False]
     assert "More deadlocks of this family may be reported" in mails[3]
-    assert "lockdoctor revoke /shop/99 " in run_cron(incident, runs=2, every_s=130)
+    assert "/shop/99 leaked" in run_cron(incident, runs=2, every_s=130)
 
 
 @pytest.mark.parametrize("config", [LIMITS, SCOPE], ids=["declared job", "no limits"])
@@ -203,15 +201,16 @@ def test_cycle_that_only_grows_and_shrinks_is_mailed_once(incident, configure):
     assert grown + run_cron(incident, runs=2, every_s=40) == ""
 
 
-def test_mail_about_many_deadlocks_assigns_their_steps_once(incident, configure, monkeypatch):
+@pytest.mark.parametrize("every_s", [40, 700], ids=["cycle first", "its holds too"])
+def test_mail_gives_the_steps_of_each_cycle_once(incident, configure, every_s):
     configure(SCOPE)
     for name in ("cart", "stock", "wallet"):
         start_cycle(incident, f"/shop/{name}-in", f"/shop/{name}-out")
-    assign_cycles = Mock(wraps=messages.assign_cycles)
-    monkeypatch.setattr(messages, "assign_cycles", assign_cycles)
 
-    assert run_cron(incident, runs=2).count("may be deadlocked") == 3
-    assert assign_cycles.call_count == 1
+    mail = run_cron(incident, runs=2, every_s=every_s)
+
+    assert mail.count("may be deadlocked") == 3
+    assert re.findall(r"lockdoctor revoke (\S+)", mail) == ["--prefix"] * 3
 
 
 FAMILY = ("/shop/1", "/shop/2", "/shop/3")

@@ -20,7 +20,7 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, select_prefixes
-from lockdoctor.output.messages.finding_commands import suggest_commands
+from lockdoctor.output.messages.finding_steps import release_step
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.suggested_commands import prepare_release
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -191,10 +191,8 @@ def test_commands_suggested_by_scan_plan_targets_and_delete_no_data(world, reque
         limits = () if request_ is UNLIMITED else ("--max-hold", "20s")
         report = replace(report, user_flags=UserFlags(limits=limits, prefixes=("/l/",)))
         lines = {step.command for step in next_steps(report) if step.is_revoke}
-        for finding in report.located_findings:
-            lines |= {
-                line for step in suggest_commands(finding) if step.is_revoke for line in step.lines
-            }
+        own = (release_step(finding, report) for finding in report.located_findings)
+        lines |= {step.command for step in own if step}
         for line in lines:
             plan = await paste(fixture, line)
 
