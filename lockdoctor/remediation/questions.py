@@ -28,6 +28,7 @@ from lockdoctor.output.terminal.table import list_shared_directories
 from lockdoctor.remediation.cautions import (
     BOTH_JOBS_RUN,
     FOR_DEADLOCK,
+    LOOKS_DROPPED,
     RESTART,
     SAID_ONCE,
     STOPS_HALFWAY,
@@ -118,6 +119,9 @@ class Dialog:
     def build_question(self, targets: Sequence[Target], number: str = "") -> Question:
         """Build the question about some targets. It asks for a word, a name, an ID or a number."""
         first = targets[0]
+        # Healthy programs drop sessions too, so the caution for one says nothing of another.
+        if self._last and self._last.process != first.process:
+            self._said.discard(LOOKS_DROPPED)
         lines = [*self._introduce_cycle(first), *self._describe(targets, number)]
         self._last = first
         if first.question:
@@ -157,6 +161,11 @@ class Dialog:
         effects = () if first.question else list_effects(targets, self._plan)
         if not any(target.approved_holds for target in targets):
             yield from self._say(heading, *effects)
+            if first.is_dropped:
+                yield _wrap(
+                    "A worker that keeps only its lease's ID looks the same, and would fail."
+                )
+                yield from (f"Log: {log}" for log in first.logs)
             return
         yield _wrap(heading)
         # The plan describes several targets, and a cycle's table names the holder.

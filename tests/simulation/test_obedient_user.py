@@ -115,8 +115,17 @@ def test_printed_steps_end_retries_and_leaked_sessions_but_no_healthy_session(se
     assert story.shift.exercised["leaked sessions ended"] > 20
 
 
-def test_user_who_confirms_a_pool_of_dropped_sessions_ends_healthy_ones() -> None:
+def test_no_step_ends_a_few_workers_that_keep_only_their_lease_ids() -> None:
+    story = host_story.HostStory(1, drops_pool=True)
+
+    story.play()
+
+    assert story.shift.violations == []
+
+
+def test_user_who_confirms_a_pool_of_dropped_sessions_ends_healthy_ones(monkeypatch) -> None:
     """Otherwise the story would pass whichever sessions a step ends."""
+    monkeypatch.setattr("lockdoctor.output.messages.holder.MANY_DROPPED", 3)
     story = host_story.HostStory(1, drops_pool=True)
 
     story.play()

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from lockdoctor.core.evidence.holds import ReleasedAfter
 from lockdoctor.core.formatting import count, duration, format_hold_time
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import MAX_NAMED, brief_title, join_names, join_words
@@ -15,22 +15,30 @@ from lockdoctor.output.rows import count_kinds, list_kind_counts
 
 
 def state_all_clear(report: Report) -> str:
-    """Say what was found to be fine; "" if nothing was, or if anything is wrong or went unread."""
+    """Say that nothing is wrong; "" if anything is, or is not known, or went unread."""
     if report.findings or report.cluster.alarms or not is_complete(report):
         return ""
     if has_dropped_sessions(report):  # no finding, but a step ends them
         return ""
+    if any(group.verdict is not VerdictKind.HEALTHY for group in report.cached):
+        return ""
     jobs = set(map(id, list_declared_jobs(report)))
-    others = count_covered_locks(
-        lock
-        for lock in without_races(report.recognized_groups, report)
-        if lock.verdict.kind is not VerdictKind.HEALTHY and id(lock) not in jobs
-    )
-    others += sum(it.lock_count for it in report.cached if it.verdict is not VerdictKind.HEALTHY)
-    if others == report.lock_count:
+    locks = without_races(report.recognized_groups, report)
+    others = [
+        it for it in locks if it.verdict.kind is not VerdictKind.HEALTHY and id(it) not in jobs
+    ]
+    # A lock whose keepalive is not due for minutes may well be the stuck one.
+    if not all(map(_is_excused, others)) or count_covered_locks(others) == report.lock_count:
         return ""
     scanned = join_words(list_kind_counts(count_kinds(report)))
-    return f"No problems in {scanned}{f', apart from {others:,} noted below' if others else ''}."
+    apart = f", apart from {count_covered_locks(others):,} noted below" if others else ""
+    return f"No problems in {scanned}{apart}."
+
+
+def _is_excused(lock: LockReport) -> bool:
+    """Return whether the user has accepted a lock's finding, or its hold is within their limit."""
+    is_within_limit = lock.verdict.undetermined_reason is UndeterminedReason.LIMIT_NOT_PASSED
+    return is_within_limit or lock.verdict.accepted is not None
 
 
 def qualify_all_clear(report: Report) -> Iterator[str]:

@@ -62,6 +62,12 @@ TEXTS: Mapping[Situation, tuple[str, str]] = {
 }
 """The noun in the summary, and the sentence. Any other finding's own headline explains it."""
 
+_WITH_LEADER = {
+    Situation.DROPPED: "{} So has a leader that locks for life: look for progress in the log.",
+    Situation.LONG_HOLD: "Leak, long job or leader?",
+}
+"""The sentence for a group in which a lock may be a leader's."""
+
 _WITH_EXPIRY = {Situation.OVER_LIMIT, Situation.OVER_LIMIT_OR_LEADER, Situation.LONG_HOLD}
 
 
@@ -100,8 +106,8 @@ def explain_group(group: Group, report: Report) -> str:
         first = Finding(group.verdict, locks[0])
         return finding_headline(first, report) if locks[1:] else finding_text(first, report)
     _, text = TEXTS[situation]
-    if situation is Situation.LONG_HOLD and any(lock.may_be_leader for lock in locks):
-        text = "Leak, long job or leader?"
+    if any(lock.may_be_leader for lock in locks):
+        text = _WITH_LEADER.get(situation, "{}").format(text)
     if situation in _WITH_EXPIRY:
         text += f" {_describe_expiry(locks, report)}"
     if situation is Situation.LONG_HOLD:

@@ -54,6 +54,9 @@ from lockdoctor.output.rows import read_holder_name
 
 FIND_PROCESS, NOT_READ, SESSION = "Find it", "Not read", "Session"
 
+MANY_DROPPED = 10
+"""This many dropped sessions are a leak even if it has stopped. Fewer cost little if they stay."""
+
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
@@ -311,25 +314,31 @@ def _has_several(client: Client, leases: set[LeaseId]) -> bool:
 
 
 def has_dropped_sessions(report: Report) -> bool:
-    """Return whether a process has dropped several keyless sessions, even without a finding."""
+    """Return whether a process leaks sessions by dropping them, even without a finding."""
     dropped = select_keyless(report, SessionState.DROPPED)
-    return any(_has_several(client, dropped) for client in merge_clients(report))
+    return bool(dropped) and any(_has_several(it, dropped) for it in list_leaking_clients(report))
 
 
 def list_leaking_clients(report: Report) -> list[Client]:
     """
-    Return the processes that have dropped or gained several keyless sessions, most leases first.
+    Return the processes that leak keyless sessions, most leases first.
 
-    How many a process has proves nothing, because a healthy pool can be of any size.
+    How many a process has proves nothing, because a healthy pool can be of any size. A few dropped
+    ones prove little: four standbys may each keep only a lease ID, and have no key for months. So
+    these count only if the process has also gained a session, or has left a waiter's open.
     """
-    keyless = select_keyless(report, *SessionState)
-    dropped = select_keyless(report, SessionState.DROPPED)
+    dropped, kept = (select_keyless(report, it) for it in (SessionState.DROPPED, SessionState.KEPT))
     gained = {session.trace.lease_id for session in report.sessions if session.is_gained}
-    leaking = (
-        client
-        for client in merge_clients(report)
-        if _has_several(client, dropped) or _has_several(client, gained)
-    )
+    recent = gained | {session.trace.lease_id for session in report.sessions if session.gave_up_on}
+
+    def is_leaking(client: Client) -> bool:
+        if _has_several(client, dropped):
+            return len(client.leases & dropped) >= MANY_DROPPED or bool(client.leases & recent)
+        # A pool that grows keeps its older sessions.
+        return _has_several(client, gained) and not _has_several(client, kept - gained)
+
+    keyless = select_keyless(report, *SessionState)
+    leaking = filter(is_leaking, merge_clients(report))
     return sorted(leaking, key=lambda client: -len(client.leases & keyless))
 
 

@@ -102,7 +102,7 @@ def test_all_clear_needs_evidence_for_every_lock_that_it_covers():
     healthy, unknown = a_healthy_lock(), an_undetermined_lock()
 
     assert state_all_clear(a_report(healthy)) == "No problems in 1 lock."
-    assert state_all_clear(a_report(healthy, unknown)).endswith(", apart from 1 noted below.")
+    assert state_all_clear(a_report(healthy, unknown)) == ""
     assert labels(a_report(healthy, unknown)) == ["UNKNOWN"]
     assert state_all_clear(a_report(unknown)) == state_all_clear(a_report()) == ""
 

@@ -189,14 +189,14 @@ def test_kept_session_overrules_the_replay(incident, host, state, flags, typed):
 @pytest.mark.parametrize(
     ("count", "state", "has_step"),
     [
-        (2, DROPPED, False),
-        (3, DROPPED, True),
+        (9, DROPPED, False),
+        (10, DROPPED, True),
         (55, DROPPED, True),
         (55, KEPT, False),
         (55, None, False),
     ],
 )
-def test_process_that_gains_none_has_a_step_only_for_three_dropped(
+def test_process_that_gains_none_has_a_step_only_for_ten_dropped(
     incident, host, count, state, has_step
 ):
     open_sessions(incident, host, count, state)
@@ -217,15 +217,31 @@ def leak_each_second(incident, host, pid, state=None):
 
 def test_one_command_names_each_leaking_process_and_no_healthy_one(incident, host):
     leak_each_second(incident, host, PID)
-    open_sessions(incident, host, 3, DROPPED, OTHER_PID)
+    open_sessions(incident, host, 10, DROPPED, OTHER_PID)
     healthy_pid = 500
-    open_sessions(incident, host, 4, None, healthy_pid)
+    open_sessions(incident, host, 4, DROPPED, healthy_pid)  # standbys that keep only lease IDs
 
     screen = incident.run("scan /l/ --local")
 
     (step,) = list_session_steps(screen)
     assert step.endswith(f"--sessions --pid {PID} --pid {OTHER_PID}")
     assert str(healthy_pid) not in screen
+
+
+@pytest.mark.parametrize(("dropped_count", "has_step"), [(2, False), (3, True)])
+def test_three_dropped_are_enough_if_the_process_gains_one(incident, host, dropped_count, has_step):
+    incident.lock("/l/job")  # so that the scan lasts
+    open_sessions(incident, host, dropped_count, DROPPED)
+    incident.cluster.at(incident.cluster.now + 2, partial(open_sessions, incident, host, 1, None))
+
+    assert bool(list_session_steps(incident.run("scan /l/ --local"))) is has_step
+
+
+def test_pool_that_grows_during_the_scan_has_no_step(incident, host):
+    open_sessions(incident, host, 3, KEPT)
+    leak_each_second(incident, host, PID)
+
+    assert list_session_steps(incident.run("scan /l/ --local")) == []
 
 
 def test_process_that_keeps_all_that_it_gains_is_named_but_has_no_step(incident, host):
