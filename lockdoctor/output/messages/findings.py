@@ -53,7 +53,6 @@ from lockdoctor.core.model.verdict import (
 from lockdoctor.core.report.findings import CyclePart, Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
-from lockdoctor.output.messages.holder import has_dropped_sessions
 from lockdoctor.output.messages.reasons import (
     describe_kept_alive_lease,
     explain_blocking,
@@ -327,7 +326,7 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
         return f"Waiters that gave up on {join_names(names)} left their sessions open."
     if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
-    if verdict.confidence is not Confidence.POSSIBLE or has_dropped_sessions(report):
+    if verdict.confidence is not Confidence.POSSIBLE:
         return "These sessions were never closed."
     # Only mention the lock, and do not blame it. Sessions that existed before the first run do not
     # prove that the lock leaks them, because healthy standbys also give up and keep their sessions.
