@@ -63,9 +63,13 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_both(
         stacks = user.paste(f"{command} {profiles}").stdout
         show = f"lockdoctor show {rings[2][0].decode()} --endpoints {etcd.endpoint} {profiles}"
 
-        with_stack = re.findall(r"^(\S+) +deadlock .*\n  nest \(leaks.go:", stacks, re.MULTILINE)
+        with_stack = re.findall(
+            r"^(\S+) +deadlock .*\n  Lock < nest \(leaks.go:", stacks, re.MULTILINE
+        )
         assert sorted(with_stack) == [name.decode() for name in rings[2]]
-        assert re.search(r"Stack: +nest \(leaks.go:.*\n.* waits in Lock", user.paste(show).stdout)
+        assert re.search(
+            r"Stack: +Lock < nest \(leaks.go:.*\n.* waits in Lock", user.paste(show).stdout
+        )
         assert (result.status, result.findings) == (1, ["deadlock"] * 2 + ["suspected-leak"] * 5)
         assert result.verdicts == dict.fromkeys(rings[2] + rings[3], "deadlock")
         for finding in result.document["findings"][:2]:

@@ -357,7 +357,7 @@ def test_mail_leads_with_the_cycle_even_if_its_locks_are_leaked(incident, config
     assert "may be deadlocked" in mail_later(incident).splitlines()[0]
 
 
-def test_later_mail_about_several_locks_of_a_cycle_gives_each_its_own_step(incident, configure):
+def test_later_mail_about_several_locks_of_a_cycle_gives_one_step_for_all(incident, configure):
     configure(f'{SCOPE}suspect_after = "7m"\n')
     start_cycle(incident, OTHER_LEAK, LEAK)
     incident.run("check /shop/ --changes")
@@ -365,7 +365,7 @@ def test_later_mail_about_several_locks_of_a_cycle_gives_each_its_own_step(incid
     mail = mail_later(incident)
 
     assert f"{LEAK} is blocking" in mail
-    assert [step.split()[2] for step in revoke_steps(mail)] == [OTHER_LEAK, LEAK]
+    assert [step.split()[2:4] for step in revoke_steps(mail)] == [["--prefix", "/shop/"]]
 
 
 @pytest.mark.parametrize("answer", ["leak", "deadlock"])
