@@ -102,9 +102,16 @@ def collect_garbage(address: str) -> None:
         response.read()
 
 
-def count_goroutines(address: str) -> int:
-    with urllib.request.urlopen(f"http://{address}/debug/pprof/goroutine?debug=1") as response:
-        return int(response.readline().split()[-1])
+def count_session_goroutines(address: str) -> int:
+    """
+    Count the goroutines that exist for a session: two for each.
+
+    The total will not do. A waiter that times out just before its next watch leaves the client with
+    an idle watch stream, whose goroutines belong to no session.
+    """
+    with urllib.request.urlopen(f"http://{address}/debug/pprof/goroutine?debug=2") as response:
+        stacks = response.read().decode()
+    return len(re.findall(r"created by \S+(?:\.NewSession|\(\*lessor\)\.KeepAlive) ", stacks))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="--local needs /proc")
@@ -118,7 +125,7 @@ def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
         service = stack.enter_context(LockClientProcess(command, read=json.loads))
         address = service.wait_for("pprof")[0]["address"]
         assert send_order(address) == 204
-        with_one_session = count_goroutines(address)
+        assert count_session_goroutines(address) == 2
 
         with sending_orders(address):
             eventually(lambda: len(cluster.read_leases()) > 2 * DEFAULT_MAX, within_s=60)
@@ -126,7 +133,7 @@ def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
             scan = user.paste("lockdoctor scan /my-lock/ --local").stdout
         if "Not read" in scan:
             pytest.skip("this user may not read the memory of its other processes")
-        assert count_goroutines(address) > with_one_session + 2 * DEFAULT_MAX
+        assert count_session_goroutines(address) > 2 * 2 * DEFAULT_MAX
         free_lock, end_sessions = revoke_steps(scan)
 
         assert user.paste(free_lock, lambda _: ORDERS).code == 0
@@ -139,7 +146,7 @@ def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
         assert ended.code == 0
         assert f"Revoked {len(leaked)} leases" in ended.stdout
         assert cluster.read_leases() == {idle}
-        eventually(lambda: count_goroutines(address) < with_one_session, within_s=30)
+        eventually(lambda: count_session_goroutines(address) == 0, within_s=30)
         assert send_order(address) == 204
 
 
