@@ -33,18 +33,8 @@ LOOKS_DROPPED = (
 RESTART = "If the process opens no new one, restart it and lose its other work."
 MAY_NEED_SESSION = "If the process needs it for other locks, use --how release."
 FOR_DEADLOCK = "Try the cycle's other locks, or restart a holder and lose its work."
-SAID_ONCE = frozenset(
-    {
-        TWO_HOLDERS,
-        BOTH_JOBS_RUN,
-        STOPS_HALFWAY,
-        LOOKS_DROPPED,
-        RESTART,
-        MAY_NEED_SESSION,
-        FOR_DEADLOCK,
-    }
-)
-"""The cautions that are the same for every lock, so that a dialog shows each only once."""
+SAID_ONCE = frozenset({STOPS_HALFWAY, LOOKS_DROPPED, RESTART, MAY_NEED_SESSION, FOR_DEADLOCK})
+"""Shown only once in a dialog. Without TWO_HOLDERS, "deletes only its key" would sound harmless."""
 
 _MARKS = {
     **dict.fromkeys((Role.WAIT, Role.SELF_WAIT), " (waiting)"),

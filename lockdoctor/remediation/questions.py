@@ -1,8 +1,8 @@
 """
 The questions that `revoke` asks about a plan.
 
-A question has at most six lines at 100 columns, besides its lists and the line for the answer. A
-caution that applies to several questions appears only in the first.
+A question has at most six lines at 100 columns, besides its lists and the line for the answer. Each
+says how its write can do harm. Other cautions that apply to several appear only in the first.
 """
 
 import textwrap
@@ -194,8 +194,8 @@ class Dialog:
         skip = (why, "If it is a deadlock, skip this.", BOTH_JOBS_RUN)
         if command := target.other_victim and self._end_session(target.other_victim):
             is_retried = target.approved_holds[0].status != "deadlock"
-            stuck = "retrying" if is_retried else "waiting"
-            yield from self._say(*skip, f"Only if both logs show these jobs {stuck}:")
+            stuck = "retrying, not new requests timing out" if is_retried else "waiting"
+            yield from self._say(*skip, f"Only if each log shows one job {stuck}:")
             yield f"  {command}"
         else:
             advice = target.obstacle.find_way_out().advice if target.obstacle else ""

@@ -52,7 +52,7 @@ TEXTS: Mapping[Situation, tuple[str, str]] = {
         "long hold",
         (
             "Leak, long job or deadlock? The holders have queued for each other's locks, as"
-            " unrelated requests do too. It is a deadlock only if their logs show them retrying."
+            " unrelated requests do too. It is a deadlock only if each log shows one job retrying."
         ),
     ),
     Situation.LONG_HOLD: ("long hold", "Leak or long job?"),

@@ -87,6 +87,7 @@ def test_leader_is_not_offered_but_the_printed_command_ends_the_standby(incident
 
     screen = incident.run(f"revoke {A}", "deadlock\n\n")
     assert (len(incident.cluster.lease_ids), "also leads" in unwrapped(screen)) == (2, True)
+    assert "one job retrying, not new requests timing out:" in unwrapped(screen)
     (step,) = revoke_steps(screen)
     incident.run(step, f"{B}\n")
 

@@ -109,7 +109,7 @@ def test_init_step_declares_no_skipped_key_a_lock(incident):
     assert re.findall(r"/l/\w+", re.search(r"lockdoctor init .*", screen)[0]) == ["/l/gate"]
 
 
-def test_cautions_for_every_target_come_once_and_each_question_says_if_its_session_ends(incident):
+def test_cautions_for_every_target_come_once_and_each_question_says_what_it_risks(incident):
     incident.lock("/l/b", incident.lock("/l/a"))
     incident.lock("/l/c")
     incident.lock("/l/d")
@@ -120,7 +120,7 @@ def test_cautions_for_every_target_come_once_and_each_question_says_if_its_sessi
     assert introduction.count("a long job") == screen.count("a long job") == 1
     assert ["also ends" in question for question in questions] == [False, False, True, True]
     assert ["--how release" in question for question in questions] == [False, False, True, False]
-    assert ["two holders" in question for question in questions] == [True, False, False, False]
+    assert ["two holders" in question for question in questions] == [True] * 4
 
 
 @pytest.mark.parametrize("command", ["revoke --all-keys --dry-run", "init"])
