@@ -285,10 +285,9 @@ def _ask_kind(dialog: Dialog, family: Family) -> Answer:
         del choices[Answer.NOT_A_LOCK]
     menu = "  ".join(f"[{answer.value}] {text}" for answer, text in choices.items())
     keys = "/".join(one.value.upper() if one is Answer.SKIP else one.value for one in choices)
-    subject = "it"
-    if family.ended_beside_suspect or family.also_matches:  # the facts name other locks too
-        suspect = family.suspect
-        subject = brief_name(suspect.lock.name if suspect else family.subject_of_long_holds)
+    # The facts may name other locks too, such as a leak that was freed beside this job.
+    suspect = family.suspect
+    subject = brief_name(suspect.lock.name if suspect else family.subject_of_long_holds)
     while True:
         dialog.say(f"What is {subject}?  {menu}")
         answer = _SPELLINGS.get(dialog.read(f"[{keys}] ").lower())

@@ -76,7 +76,7 @@ def test_question_is_asked_for_a_week(incident, days, is_asked):
     incident.run("check /bins/")
     incident.cluster.clock.advance(days * DAY_S)
 
-    assert ("What is it?" in incident.run("init /bins/north/", ENTERS)) is is_asked
+    assert ("What is /bins/" in incident.run("init /bins/north/", ENTERS)) is is_asked
 
 
 def test_hold_that_checks_saw_without_a_warning_gets_no_question(incident):

@@ -448,7 +448,7 @@ def test_job_beside_a_freed_lock_that_outlasted_their_limit_is_asked_about_once(
 
     screen = incident.run("init /j/t2/ --write", "j\n9h\n\n" * 2)
 
-    assert (screen.count("What is it?"), subjects()) == (1, ["/j/t*", "/j/t2"])
+    assert (screen.count("What is /j/"), subjects()) == (1, ["/j/t*", "/j/t2"])
 
 
 def test_patterns_show_no_count_because_the_run_has_not_read_their_keys(incident):

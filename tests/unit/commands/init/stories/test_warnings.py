@@ -59,7 +59,7 @@ def test_enter_sets_a_warning_although_a_waiter_holds_the_freed_lock_now(inciden
 
     screen = incident.run("init /bins/north/", "\n\n\ny\n")
 
-    assert "force-released" in screen.partition("What is it?")[0]
+    assert "force-released" in screen.partition("What is /bins/")[0]
     assert tables() == {"/bins/*": WARNING}
 
 
@@ -148,7 +148,7 @@ def test_leak_under_a_limit_gets_no_question(incident):
 
     screen = incident.run("init /bins/north/ --write", "k\n\n\n")
 
-    assert ("What is it?" in screen, QUESTION in screen) == (True, False)
+    assert ("What is /bins/" in screen, QUESTION in screen) == (True, False)
 
 
 @pytest.mark.parametrize(
