@@ -3,12 +3,20 @@
 from collections.abc import Iterator
 
 from lockdoctor.core.evidence.holds import ReleasedAfter
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.formatting import count, duration, format_hold_time
 from lockdoctor.core.model.verdict import UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
-from lockdoctor.output.messages.findings import MAX_NAMED, brief_title, join_names, join_words
-from lockdoctor.output.messages.holder import has_dropped_sessions
+from lockdoctor.output.messages.findings import (
+    MAX_NAMED,
+    brief_title,
+    join_names,
+    join_words,
+    name_some,
+)
+from lockdoctor.output.messages.holder import has_dropped_sessions, list_keyless_clients
+from lockdoctor.output.messages.holder_cells import name_briefly
 from lockdoctor.output.messages.reasons import RESTART_LOOKS_THE_SAME, explain_verdict
 from lockdoctor.output.messages.summary import is_complete, list_declared_jobs, without_races
 from lockdoctor.output.rows import count_kinds, list_kind_counts
@@ -42,7 +50,7 @@ def _is_excused(lock: LockReport) -> bool:
 
 
 def qualify_all_clear(report: Report) -> Iterator[str]:
-    """Yield why the only lock is healthy, or else the weakest reason that any of several has."""
+    """Yield why the only lock is healthy, or else the weakest reason of any, and other doubts."""
     locks = report.recognized_groups  # empty if the verdicts were cached
     if report.lock_count == 1 and locks and locks[0].verdict.kind is VerdictKind.HEALTHY:
         text = explain_verdict(locks[0].verdict, locks[0], report)
@@ -50,6 +58,9 @@ def qualify_all_clear(report: Report) -> Iterator[str]:
     elif usual := [lock for lock in locks if isinstance(lock.verdict.reason, ReleasedAfter)]:
         holds = count(count_covered_locks(usual), "hold is", "holds are")
         yield f"{holds} no longer than previous ones. {RESTART_LOOKS_THE_SAME}."
+    if clients := list_keyless_clients(report, SessionState.DROPPED):
+        names = name_some(clients, name_briefly)
+        yield f"Sessions were dropped by {names}: a leak, unless the code keeps their lease IDs."
 
 
 def describe_declared_jobs(report: Report) -> str:

@@ -313,6 +313,13 @@ def _has_several(client: Client, leases: set[LeaseId]) -> bool:
     return len(client.leases & leases) >= MIN_KEYLESS_LEASES
 
 
+def list_keyless_clients(report: Report, *states: SessionState) -> list[Client]:
+    """Return the processes that have several keyless sessions in these states, most first."""
+    leases = select_keyless(report, *states)
+    clients = (it for it in merge_clients(report) if _has_several(it, leases))
+    return sorted(clients, key=lambda client: -len(client.leases & leases))
+
+
 def has_dropped_sessions(report: Report) -> bool:
     """Return whether a process leaks sessions by dropping them, even without a finding."""
     dropped = select_keyless(report, SessionState.DROPPED)
@@ -337,9 +344,7 @@ def list_leaking_clients(report: Report) -> list[Client]:
         # A pool that grows keeps its older sessions.
         return _has_several(client, gained) and not _has_several(client, kept - gained)
 
-    keyless = select_keyless(report, *SessionState)
-    leaking = filter(is_leaking, merge_clients(report))
-    return sorted(leaking, key=lambda client: -len(client.leases & keyless))
+    return list(filter(is_leaking, list_keyless_clients(report, *SessionState)))
 
 
 def list_leaking_pids(report: Report) -> list[int]:

@@ -1,4 +1,4 @@
-"""The HOLDER and LOG cells of a table, and the sentence on the processes that leak sessions."""
+"""The HOLDER and LOG cells of a table, and the sentence on the owners of keyless leases."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -17,6 +17,7 @@ from lockdoctor.output.messages.clients import (
 from lockdoctor.output.messages.findings import name_some
 from lockdoctor.output.messages.holder import (
     has_searched,
+    list_keyless_clients,
     list_leaking_clients,
     name_seen_holder,
     select_keyless,
@@ -85,15 +86,18 @@ def _find_address(finding: Finding) -> str:
     return next(iter(addresses), "")
 
 
-def describe_leaking_processes(report: Report) -> str:
-    """Name the processes that leak sessions, with their numbers; "" if none is known."""
-    clients = list_leaking_clients(report)
+def describe_keyless_processes(report: Report) -> str:
+    """Name the processes that leak sessions, or else all that have several; "" if none is known."""
+    keyless = select_keyless(report, *SessionState)
     dropped = select_keyless(report, SessionState.DROPPED)
-    has_dropped = bool(clients) and all(dropped & client.leases for client in clients)
-    counted = dropped if has_dropped else select_keyless(report, *SessionState)
+    leaking = list_leaking_clients(report)
+    clients = leaking or list_keyless_clients(report, *SessionState)
+    has_dropped = bool(leaking) and all(dropped & client.leases for client in leaking)
 
     def describe(client: Client) -> str:
-        return f"{name_briefly(client)} ({len(counted & client.leases):,})"
+        own, own_dropped = len(keyless & client.leases), len(dropped & client.leases)
+        number = f"{own_dropped:,} of {own:,} dropped" if own_dropped else f"{own:,}"
+        return f"{name_briefly(client)} ({f'{own_dropped:,}' if has_dropped else number})"
 
     verb = "Dropped" if has_dropped else "Kept alive"
     return f"{verb} by {name_some(clients, describe)}." if clients else ""

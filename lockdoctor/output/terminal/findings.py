@@ -11,12 +11,13 @@ from rich.text import Text
 
 from lockdoctor.core.evidence.process_data import LogLocation
 from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, safe
+from lockdoctor.core.report.code_list import StackBasis
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.all_clear import describe_declared_jobs
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.clients import format_log
-from lockdoctor.output.messages.code_lines import STACK, may_have_code
+from lockdoctor.output.messages.code_lines import STACK, find_code_list, may_have_code
 from lockdoctor.output.messages.code_summary import CodeFamily
 from lockdoctor.output.messages.group_remarks import Remarks
 from lockdoctor.output.messages.groups import Group, explain_group, summarize_findings
@@ -58,13 +59,14 @@ _SACRIFICES = ("LEASE", "TTL", "LOG", "HOLDER", "TTL HISTORY", "USUAL")
 
 _STAND_INS = {"PID": "HOLDER", "HISTORY": "TTL HISTORY"}
 
-_STACK_CAUTION = "A stack under a row may be other work of that process: `show LOCK` says more."
+_STACK_CAUTION = "Each may be the work of any lock of its process. `show LOCK` says more."
 
 
 class _Row(NamedTuple):
     lock: LockRow
     holder: HolderCell
     stack: str
+    is_own_stack: bool
 
 
 class FindingsTable(Struct, frozen=True):
@@ -103,8 +105,8 @@ class FindingsTable(Struct, frozen=True):
             yield LabeledText(label.ljust(LABEL_WIDTH), explain_group(group, report), style)
             for row in own:
                 yield next(lines)
-                if row.stack:
-                    yield Text(INDENT + row.stack, "dim", no_wrap=True, overflow="ellipsis")
+                if row.stack and row.is_own_stack:
+                    yield _format_stack(row.stack)
             yield from self._remark_parts(group, own, remarks)
         yield from self.others
         footer = list(_footer_parts(rows, titles, logs, options.max_width))
@@ -131,11 +133,12 @@ class FindingsTable(Struct, frozen=True):
         report = self.report
         cells = list(list_holder_cells([row.report] if row.report else row.folded, report))
         holder = cells[0] if len({cell.name for cell in cells}) == 1 else HolderCell("several")
-        code = (
-            Block.of_lock(row.report, report).code if row.report and may_have_code(report) else ()
-        )
-        stacks = (line.text.partition("\n")[0] for line in code if line.label == STACK)
-        return _Row(row, holder, next(stacks, ""))
+        if not (row.report and may_have_code(report)):
+            return _Row(row, holder, "", is_own_stack=False)
+        block = Block.of_lock(row.report, report)
+        stacks = (line.text.partition("\n")[0] for line in block.code if line.label == STACK)
+        bases = (stack.basis for stack in find_code_list(block.finding, report).stacks)
+        return _Row(row, holder, next(stacks, ""), next(bases, StackBasis.OWN) is StackBasis.OWN)
 
     def _remark_parts(
         self, group: Group, rows: Sequence[_Row], remarks: Remarks
@@ -205,7 +208,6 @@ def _footer_parts(
     """Yield the processes and logs that the table has no room for, and explain its cells."""
     holders = {row.holder.name: row.holder for row in rows if row.holder.pid}.values()
     listed = [it for it in holders if "HOLDER" not in titles or (it.logs and "LOG" not in titles)]
-    cautions = [*(row.holder.caution for row in rows), *(_STACK_CAUTION for it in rows if it.stack)]
     name_width = max((cell_len(holder.name) + GUTTER for holder in listed), default=0)
     entries = [
         set_cell_size(holder.name + (":" if log else ""), name_width) + log
@@ -218,11 +220,21 @@ def _footer_parts(
         text = "".join(set_cell_size(entry, entry_width) for entry in line)
         yield NoWrapText.assemble((label.ljust(LABEL_WIDTH), "bold"), text.rstrip())
         label = ""
-    yield from map(Text, filter(None, dict.fromkeys(cautions)))
+    yield from map(Text, filter(None, dict.fromkeys(row.holder.caution for row in rows)))
+    # Under a leaked lock's row, the stack of a healthy job would make the leak look busy.
+    if stacks := [
+        f"{it.holder.name}: {it.stack}" for it in rows if it.stack if not it.is_own_stack
+    ]:
+        yield LabeledText("Stacks".ljust(LABEL_WIDTH), Text(_STACK_CAUTION, "dim"), "bold")
+        yield from map(_format_stack, dict.fromkeys(stacks))
+
+
+def _format_stack(stack: str) -> Text:
+    return Text(INDENT + stack, "dim", no_wrap=True, overflow="ellipsis")
 
 
 class CodeTable(Struct, frozen=True):
-    """The `Code` list. If it does not fit, names and paths keep only their last two segments."""
+    """The `Code` list. If it does not fit, names are shortened. A path stays whole, to open it."""
 
     families: Sequence[CodeFamily]
     is_cut: bool
@@ -230,17 +242,18 @@ class CodeTable(Struct, frozen=True):
     def __rich_console__(
         self, console: Console, options: ConsoleOptions
     ) -> Iterator[RenderableType]:
-        lines = [*_list_code_lines(family) for family in self.families]
-        for short_count in range(3):  # first shorten nothing, then the names, then the paths too
-            cells = [(*map(last_segments, it[:short_count]), *it[short_count:]) for it in lines]
-            widths = [max(map(cell_len, column)) + GUTTER for column in zip(*cells, strict=True)]
-            if sum(widths) <= options.max_width:
-                break
+        cells = [*_list_code_lines(family) for family in self.families]
+        widths = (max(map(cell_len, column)) + GUTTER for column in zip(*cells, strict=True))
+        tables = [cells]
+        if sum(widths) > options.max_width:  # one long path would leave no room for any fact
+            width = max(cell_len(last_segments(label)) for label, *_ in cells)
+            tables = [[(set_cell_size(last_segments(it[0]), width), *it[1:])] for it in cells]
         hints = ["A hang keeps a lock even if its release is deferred."]
         hints += ["`show LOCK --source DIR` lists more."] if self.is_cut else []
         yield LabeledText("Code".ljust(LABEL_WIDTH), Text(" ".join(hints), "dim"), "bold")
-        for line in lay_out_places(cells, console, options.max_width - len(INDENT)):
-            yield NoWrapText(INDENT + line)
+        for table in tables:
+            lines = lay_out_places(table, console, options.max_width - len(INDENT))
+            yield from (NoWrapText(INDENT + line) for line in lines)
 
 
 def _list_code_lines(family: CodeFamily) -> Iterator[tuple[str, str, str, str]]:

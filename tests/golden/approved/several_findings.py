@@ -120,6 +120,37 @@ def searched_plant() -> Report:
     )
 
 
+def _beside_idle_sessions(cluster: FakeCluster, held: int, idle: int) -> None:
+    jobs(cluster, 1.0, NOW + 100.0, b"/plant/orders/1")
+    for number in range(held):
+        _hold(cluster, f"bins/{number}")
+    for _ in range(idle):
+        cluster.session(15)
+
+
+def few_dropped_sessions(held: int, idle: int) -> Report:
+    """Four of the old, idle sessions were dropped, as by workers that keep only their lease IDs."""
+    report = sampled(partial(_beside_idle_sessions, held=held, idle=idle), b"/plant/")
+    keyless = [session.trace.lease_id for session in report.sessions]
+    states = frozendict.fromkeys(keyless[:4], SessionState.DROPPED)
+    intake = LocalProcess(
+        pid=376, program="intake", user="app", leases=frozenset(keyless), sessions=states
+    )
+    return add_local_evidence(report, ProcessData(local=(intake,)))
+
+
+def deep_in_a_repository() -> Report:
+    """Return the plant's report with long paths, and with stacks that are the holders' own."""
+    report = searched_plant()
+
+    def move(code: CodeList) -> CodeList:
+        places = (replace(it, file=f"services/plant/internal/{it.file}") for it in code.places)
+        stacks = (replace(stack, basis=StackBasis.OWN) for stack in code.stacks)
+        return replace(code, places=tuple(places), stacks=tuple(stacks))
+
+    return replace(report, lock_code={lock: move(it) for lock, it in report.lock_code.items()})
+
+
 def a_thousand_leaks() -> Report:
     return a_report(*(a_leak(f"cart/{number}") for number in range(1000)), prefixes=(b"/l/",))
 
@@ -170,6 +201,9 @@ def _scan(report: Callable[[], Report], width: int) -> str:
 PAGES: dict[str, Callable[[], str]] = {
     **{f"several/plant_{width}": partial(_scan, searched_plant, width) for width in (80, 100)},
     "several/plant_unsearched": partial(_scan, partial(sampled, plant, b"/plant/"), 100),
+    "several/plant_long_paths": partial(_scan, deep_in_a_repository, 100),
+    "several/few_dropped_sessions": partial(_scan, partial(few_dropped_sessions, 2, 100), 100),
+    "incidents/only_dropped_sessions": partial(_scan, partial(few_dropped_sessions, 0, 7), 100),
     "several/a_thousand_leaks": partial(_scan, a_thousand_leaks, 80),
     "several/each_group": partial(_scan, each_group, 100),
     "several/cycle_of_six_web": lambda: _web_text(sampled(cycle_of_six, b"/plant/")),
