@@ -1,6 +1,7 @@
 """Work out how long the keys under a prefix have existed, waited, and held their locks."""
 
 import math
+from bisect import bisect_left
 from collections import defaultdict
 from functools import cached_property
 
@@ -51,6 +52,12 @@ class HoldAgeCalculator:
             ends[possible_queue_of(queue.name)] += activity.ended
         return ends
 
+    @cached_property
+    def _revision_times(self) -> list[tuple[int, float]]:
+        # Those around a key's creation may all be from runs that scanned other prefixes.
+        times = *self.data.prior_runs.revision_times, *self.data.prior_runs.latest_revision_times
+        return sorted((time.revision, time.answered_at) for time in times)
+
     def find_holder_at_start(self, lock: Lock) -> LockKey | None:
         """Return the holder's key as of the first snapshot; None if it was not the holder then."""
         if self.last_locks is self.first_locks:  # the keys were read only once
@@ -74,10 +81,8 @@ class HoldAgeCalculator:
             return False
         # If a run saw the key while the cluster's revision was still below the key's
         # `mod_revision`, the key's last write came later, so it was a rewrite.
-        return any(
-            prior.answered_at >= sightings.first_answered_at and prior.revision < key.mod_revision
-            for prior in prior_runs.revision_times
-        )
+        index = bisect_left(self._revision_times, (key.mod_revision,))
+        return index > 0 and self._revision_times[index - 1][1] >= sightings.first_answered_at
 
     def is_new(self, lock: Lock) -> bool:
         """Return whether the hold began during the run, less than MAX_NEW_HOLD_AGE_S ago."""

@@ -380,6 +380,17 @@ def test_rewrite_on_a_new_lease_is_a_keepalive(scenario, limits, kind):
     assert finding_kinds(scenario.run(check, after_s=61 * MINUTE)) == [kind]
 
 
+def test_rewrites_count_although_a_check_of_another_prefix_always_runs_first(scenario):
+    rewrite_every_five_seconds(scenario)
+    check = replace(CHECK, policy=Policy(overrides=Limits(max_hold_s=60.0), is_alerting=True))
+    other = replace(check, prefixes=(b"/other/",))
+    scenario.run(other, after_s=6.0)
+    scenario.run(check, after_s=6.0)
+    scenario.run(other, after_s=5 * MINUTE)
+
+    assert finding_kinds(scenario.run(check)) == [VerdictKind.LEAKED_LOCK]
+
+
 def test_key_update_on_same_lease_is_not_a_keepalive(scenario):
     key = scenario.lock(ttl_s=600)
     scenario.cluster.stop_renewing(key.lease_id)
