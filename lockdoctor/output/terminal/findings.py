@@ -1,5 +1,6 @@
 """The screen for several findings: the answer, the locks by explanation, the code, the steps."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import batched, islice
 from typing import NamedTuple
@@ -11,13 +12,12 @@ from rich.text import Text
 
 from lockdoctor.core.evidence.process_data import LogLocation
 from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, safe
-from lockdoctor.core.report.code_list import StackBasis
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.all_clear import describe_declared_jobs
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.clients import format_log
-from lockdoctor.output.messages.code_lines import STACK, find_code_list, may_have_code
+from lockdoctor.output.messages.code_lines import STACK, may_have_code
 from lockdoctor.output.messages.code_summary import CodeFamily
 from lockdoctor.output.messages.group_remarks import Remarks
 from lockdoctor.output.messages.groups import Group, explain_group, summarize_findings
@@ -59,14 +59,13 @@ _SACRIFICES = ("LEASE", "TTL", "LOG", "HOLDER", "TTL HISTORY", "USUAL")
 
 _STAND_INS = {"PID": "HOLDER", "HISTORY": "TTL HISTORY"}
 
-_STACK_CAUTION = "Each may be the work of any lock of its process. `show LOCK` says more."
+_STACK_CAUTION = "A stack may be other work of that process: `show LOCK` says more."
 
 
 class _Row(NamedTuple):
     lock: LockRow
     holder: HolderCell
     stack: str
-    is_own_stack: bool
 
 
 class FindingsTable(Struct, frozen=True):
@@ -97,7 +96,7 @@ class FindingsTable(Struct, frozen=True):
         table = PlainTable(columns, keeps_names=True)
         lines = map(NoWrapText.assemble, table.lines(options.max_width))
         yield next(lines)
-        remarks = Remarks(report)
+        remarks, shared = Remarks(report), _find_shared_stacks(rows)
         for group, own in zip(self.groups, by_group, strict=True):
             if group is not self.groups[0]:
                 yield Text("")
@@ -105,7 +104,7 @@ class FindingsTable(Struct, frozen=True):
             yield LabeledText(label.ljust(LABEL_WIDTH), explain_group(group, report), style)
             for row in own:
                 yield next(lines)
-                if row.stack and row.is_own_stack:
+                if row.stack and (row.holder.name, row.stack) not in shared:
                     yield _format_stack(row.stack)
             yield from self._remark_parts(group, own, remarks)
         yield from self.others
@@ -133,12 +132,11 @@ class FindingsTable(Struct, frozen=True):
         report = self.report
         cells = list(list_holder_cells([row.report] if row.report else row.folded, report))
         holder = cells[0] if len({cell.name for cell in cells}) == 1 else HolderCell("several")
-        if not (row.report and may_have_code(report)):
-            return _Row(row, holder, "", is_own_stack=False)
-        block = Block.of_lock(row.report, report)
-        stacks = (line.text.partition("\n")[0] for line in block.code if line.label == STACK)
-        bases = (stack.basis for stack in find_code_list(block.finding, report).stacks)
-        return _Row(row, holder, next(stacks, ""), next(bases, StackBasis.OWN) is StackBasis.OWN)
+        code = (
+            Block.of_lock(row.report, report).code if row.report and may_have_code(report) else ()
+        )
+        stacks = (line.text.partition("\n")[0] for line in code if line.label == STACK)
+        return _Row(row, holder, next(stacks, ""))
 
     def _remark_parts(
         self, group: Group, rows: Sequence[_Row], remarks: Remarks
@@ -221,12 +219,15 @@ def _footer_parts(
         yield NoWrapText.assemble((label.ljust(LABEL_WIDTH), "bold"), text.rstrip())
         label = ""
     yield from map(Text, filter(None, dict.fromkeys(row.holder.caution for row in rows)))
-    # Under a leaked lock's row, the stack of a healthy job would make the leak look busy.
-    if stacks := [
-        f"{it.holder.name}: {it.stack}" for it in rows if it.stack if not it.is_own_stack
-    ]:
+    if any(row.stack for row in rows):
         yield LabeledText("Stacks".ljust(LABEL_WIDTH), Text(_STACK_CAUTION, "dim"), "bold")
-        yield from map(_format_stack, dict.fromkeys(stacks))
+        yield from (_format_stack(f"{name}: {stack}") for name, stack in _find_shared_stacks(rows))
+
+
+def _find_shared_stacks(rows: Sequence[_Row]) -> dict[tuple[str, str], int]:
+    """Find the stacks that fit several locks. Under a leak's row, a job's would look like work."""
+    counts = Counter((row.holder.name, row.stack) for row in rows if row.stack)
+    return {stack: count for stack, count in counts.items() if count > 1}
 
 
 def _format_stack(stack: str) -> Text:

@@ -140,15 +140,17 @@ def few_dropped_sessions(held: int, idle: int) -> Report:
 
 
 def deep_in_a_repository() -> Report:
-    """Return the plant's report with long paths, and with stacks that are the holders' own."""
+    """Return the plant's report with long paths, and with one stack for two locks."""
     report = searched_plant()
 
     def move(code: CodeList) -> CodeList:
         places = (replace(it, file=f"services/plant/internal/{it.file}") for it in code.places)
-        stacks = (replace(stack, basis=StackBasis.OWN) for stack in code.stacks)
-        return replace(code, places=tuple(places), stacks=tuple(stacks))
+        return replace(code, places=tuple(places))
 
-    return replace(report, lock_code={lock: move(it) for lock, it in report.lock_code.items()})
+    code = {lock: move(it) for lock, it in report.lock_code.items()}
+    ids = {lock.name: lock for lock in code}
+    code[ids[b"/plant/bins/8"]] = code[ids[b"/plant/bins/12"]]
+    return replace(report, lock_code=code)
 
 
 def a_thousand_leaks() -> Report:
