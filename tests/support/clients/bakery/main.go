@@ -21,7 +21,7 @@ import (
 const (
 	ttlSeconds     = 6
 	poolSize       = 4
-	leakedRequests = 6
+	leakedRequests = 10
 )
 
 var (
