@@ -216,9 +216,11 @@ class NumberedSteps(Struct, frozen=True):
         for label, step in zip(labels, self.steps, strict=True):
             yield from [Text(label)] if is_stacked else ()
             head = " " * STACKED_INDENT if is_stacked else set_cell_size(label, column)
-            lines = wrap_shell_command(step.command, options.max_width - cell_len(head))
+            # Continuation lines use the room under the labels: a dozen ports would fill the screen.
+            room = options.max_width - STACKED_INDENT
+            lines = wrap_shell_command(step.command, room, cell_len(head) - STACKED_INDENT)
             yield NoWrapText.assemble(
-                head, (f"\n{' ' * cell_len(head)}".join(lines), COMMAND_STYLE)
+                head, (f"\n{' ' * STACKED_INDENT}".join(lines), COMMAND_STYLE)
             )
 
 

@@ -140,7 +140,7 @@ def few_dropped_sessions(held: int, idle: int) -> Report:
 
 
 def deep_in_a_repository() -> Report:
-    """Return the plant's report with long paths, and with one stack for two locks."""
+    """Return the plant's report with long paths, many ports, and one stack for two locks."""
     report = searched_plant()
 
     def move(code: CodeList) -> CodeList:
@@ -150,7 +150,12 @@ def deep_in_a_repository() -> Report:
     code = {lock: move(it) for lock, it in report.lock_code.items()}
     ids = {lock.name: lock for lock in code}
     code[ids[b"/plant/bins/8"]] = code[ids[b"/plant/bins/12"]]
-    return replace(report, lock_code=code)
+    ports = tuple(Listener(port, "127.0.0.1") for port in range(6060, 6066))
+    processes = (
+        replace(it, pprof_listeners=ports) if it.pprof_listeners else it
+        for it in report.local_processes
+    )
+    return replace(report, lock_code=code, local_processes=tuple(processes))
 
 
 def a_thousand_leaks() -> Report:
