@@ -180,7 +180,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     status: str | None = None
     """The word in the STATUS column."""
     is_flagged: bool = False
-    """`scan` warns about this hold, and takes it for a lock's: not a leader's or a registration."""
+    """`scan` warns that this hold is stuck, and takes it for a lock's, not a leader's."""
     is_proven: bool = False
     """The verdict is proven, and not only likely or possible."""
     has_few_keepalives: bool = False

@@ -14,6 +14,7 @@ from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registra
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey, Seniority
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
+    STUCK_VERDICTS,
     Confidence,
     Verdict,
     VerdictKind,
@@ -65,6 +66,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         wait = report.waits_for if is_first_holder and not report.has_holder_exited else None
         # A cycle's verdict hides the lock's own, but not what the config accepts about it.
         own_accepted = report.leak.accepted if cycle and report.leak else None
+        is_stuck = not self.warnings.isdisjoint(STUCK_VERDICTS)  # a long TTL alone is no reason
         return Facts(
             key=key.key,
             lock=lock.name,
@@ -90,7 +92,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             held_s=report.observed_held_s if is_first_holder else 0.0,
             verdict=verdict.kind if verdict else None,
             status=status,
-            is_flagged=self.is_holder and known.kind is Kind.LOCK and self.has_warning,
+            is_flagged=self.is_holder and known.kind is Kind.LOCK and is_stuck,
             is_proven=verdict is not None and self._is_proven(verdict),
             has_few_keepalives=verdict is not None and verdict.has_few_keepalives,
             is_strong_suspect=is_suspect and self._is_strong_suspect(verdict),
@@ -148,16 +150,15 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         ]
 
     @property
-    def has_warning(self) -> bool:
-        """Return whether the scan warns about this key, even if that finding is accepted."""
+    def warnings(self) -> frozenset[VerdictKind]:
+        """Return the scan's findings on this key, even the accepted ones."""
         # The blocked-queue verdict is attached to the first waiter, but it is the holder that the
         # user would free.
-        return any(
-            self.is_holder
-            if verdict.kind is VerdictKind.BLOCKED_QUEUE
-            else verdict in self.verdicts
-            for verdict in self.report.verdicts
-            if verdict.severity
+        return frozenset(
+            it.kind
+            for it in self.report.verdicts
+            if it.severity
+            if (self.is_holder if it.kind is VerdictKind.BLOCKED_QUEUE else it in self.verdicts)
         )
 
     @property

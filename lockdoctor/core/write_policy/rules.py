@@ -15,7 +15,7 @@ If any rule skips a target, it is left alone, which is not an error. Otherwise, 
 it, the command reports that and exits with 1. Otherwise, if any rule asks, a person must confirm
 this target by itself. Otherwise, it is allowed.
 
-At a prompt, a prefix does not skip a lock that `scan` warns about, unless its name would be
+At a prompt, a prefix does not skip a lock that `scan` flags as stuck, unless its name would be
 refused. It asks instead, so that one command covers a whole report.
 
 --force turns off the rules that are marked FORCEABLE. Under a prefix, it only lifts their refusals,

@@ -1,4 +1,4 @@
-"""At a prompt, a prefix asks about each flagged lock that its name would, and the scan knows it."""
+"""At a prompt, a prefix asks about each stuck lock that its name would, and the scan knows it."""
 
 import tempfile
 from pathlib import Path
@@ -7,6 +7,7 @@ import pytest
 
 from lockdoctor.commands.scan import runner
 from lockdoctor.core.locks.locks import Kind, Seniority
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.queued_key import is_asked_by_prefix
 from lockdoctor.scan.bootstrap import execute_scan
 from tests.golden.decisions.commands import build_config, read_empty_history, spy_on_plans
@@ -54,7 +55,8 @@ def test_prefix_asks_about_the_flagged_locks_that_their_names_would(name, tmp_pa
             continue
         is_asked = lock.holder.key in by_prefix
         is_lock = lock.kind is Kind.LOCK and lock.seniority is not Seniority.LATER
-        assert is_asked == (is_lock and lock.holder.key in run(lock.name.decode())[1]), lock.name
+        is_stuck = is_lock and found.verdict.kind is not VerdictKind.LONG_TTL
+        assert is_asked == (is_stuck and lock.holder.key in run(lock.name.decode())[1]), lock.name
         assert is_asked_by_prefix(found, report.notes) == (is_asked or name in REFUSED_LATER)
     doubtful = (it for it in report.all_locks if it.has_finding or it.leak)
     assert by_prefix <= {key.key for found in doubtful for key in found.lock.owners}
