@@ -26,7 +26,7 @@ pytestmark = [
 ]
 
 LEAK, JOB, LEADER = "/bakery/orders", "/bakery/oven", "/bakery/planner"
-LEAKED_SESSIONS, POOL = 10, 4
+LEAKED_SESSIONS, POOL = 6, 4
 
 
 def compact(endpoint):

@@ -4,6 +4,8 @@ from collections import Counter
 
 import pytest
 
+from lockdoctor.core.evidence.process_data import SessionState
+from lockdoctor.output.messages import holder
 from tests.simulation.obedient import deadlock_story, host_story
 from tests.simulation.obedient.cycle_story import VARIANTS, CycleStory
 from tests.simulation.obedient.properties import Violation
@@ -125,7 +127,11 @@ def test_no_step_ends_a_few_workers_that_keep_only_their_lease_ids() -> None:
 
 def test_user_who_confirms_a_pool_of_dropped_sessions_ends_healthy_ones(monkeypatch) -> None:
     """Otherwise the story would pass whichever sessions a step ends."""
-    monkeypatch.setattr("lockdoctor.output.messages.holder.MANY_DROPPED", 3)
+
+    def name_every_process(report):
+        return holder.list_keyless_clients(report, SessionState.DROPPED)
+
+    monkeypatch.setattr(holder, "list_leaking_clients", name_every_process)
     story = host_story.HostStory(1, drops_pool=True)
 
     story.play()

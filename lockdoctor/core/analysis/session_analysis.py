@@ -127,8 +127,6 @@ def _build_session_contexts(
         gave_up.update(*(queue.gave_up_at for queue in activity.active.values()))
     gave_up_on, left_open = _recall_give_ups(data)
     gave_up_on |= _find_abandoned_locks(data, analyzers)
-    recent = filter(None, (run.facts.sessions for run in data.prior_runs.recent))
-    appeared = {lease for facts in recent for lease in facts.appeared}
     # A pooled session may have acquired a lock since its last sample.
     keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
     keyless = data.sessions.keyless
@@ -155,7 +153,6 @@ def _build_session_contexts(
             trace=trace,
             first_listed_at=data.sessions.first_listed_at.get(lease_id, data.started_at),
             is_new=lease_id not in data.sessions.at_start,
-            was_new=lease_id in appeared,
             was_keyless=was_keyless,
             keyless_s=min(keyless_s, max(0.0, last.asked_at - used_at.get(lease_id, -math.inf))),
             # Whether the lease was kept alive while keyless. Until that is seen, its client may

@@ -313,8 +313,6 @@ class SessionReport(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     is_new: bool
     """The lease was granted during the run."""
-    is_gained: bool = False
-    """The lease was granted during the run, or during a recent one. A follow-up takes seconds."""
     was_in_use: bool = False
     """The lease is older than the run, and had a key during it."""
     gave_up: bool

@@ -37,8 +37,6 @@ class SessionContext(Struct, frozen=True, kw_only=True):
     """When the lease first appeared in etcd's list of leases."""
     is_new: bool
     """The lease was not in the run's first list."""
-    was_new: bool = False
-    """A recent run, which this one may follow up, saw the lease appear."""
     was_keyless: bool
     """Neither a sample nor the watch saw a key on it in this run."""
     keyless_s: float

@@ -104,7 +104,6 @@ def report_session(context: SessionContext, origin: LeaseOrigin | None = None) -
         trace=context.trace,
         verdict=_classify_session(context),
         is_new=context.is_new,
-        is_gained=context.is_new or context.was_new,
         was_in_use=not context.is_unused,
         gave_up=context.gave_up,
         gave_up_on=context.gave_up_on,

@@ -26,7 +26,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.recent_runs import SeenHolder
-from lockdoctor.core.model.verdict import SESSION_LEAKS
+from lockdoctor.core.model.verdict import SESSION_LEAKS, Confidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.leases_in_question import list_traced_leases
 from lockdoctor.core.report.report import Report
@@ -53,9 +53,6 @@ from lockdoctor.output.messages.clients import (
 from lockdoctor.output.rows import read_holder_name
 
 FIND_PROCESS, NOT_READ, SESSION = "Find it", "Not read", "Session"
-
-MANY_DROPPED = 10
-"""This many dropped sessions are a leak even if it has stopped. Fewer cost little if they stay."""
 
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
@@ -330,21 +327,22 @@ def list_leaking_clients(report: Report) -> list[Client]:
     """
     Return the processes that leak keyless sessions, most leases first.
 
-    How many a process has proves nothing, because a healthy pool can be of any size. A few dropped
-    ones prove little: four standbys may each keep only a lease ID, and have no key for months. So
-    these count only if the process has also gained a session, or has left a waiter's open.
+    A pool can be of any size, and can grow, so only dropped or abandoned sessions count. Even those
+    may belong to workers that keep only lease IDs. So the program, in any replica, must also have
+    left one behind at a mutex, which needs the Session itself, or be adding them continuously.
     """
-    dropped, kept = (select_keyless(report, it) for it in (SessionState.DROPPED, SessionState.KEPT))
-    gained = {session.trace.lease_id for session in report.sessions if session.is_gained}
-    recent = gained | {session.trace.lease_id for session in report.sessions if session.gave_up_on}
-
-    def is_leaking(client: Client) -> bool:
-        if _has_several(client, dropped):
-            return len(client.leases & dropped) >= MANY_DROPPED or bool(client.leases & recent)
-        # A pool that grows keeps its older sessions.
-        return _has_several(client, gained) and not _has_several(client, kept - gained)
-
-    return list(filter(is_leaking, list_keyless_clients(report, *SessionState)))
+    leaked, queued = select_keyless(report, SessionState.DROPPED), set[LeaseId]()
+    for it in (it for it in report.sessions if it.session_state is not SessionState.KEPT):
+        if it.is_abandoned or (it.gave_up_on and (it.is_new or it.trace.lease_id in leaked)):
+            queued.add(it.trace.lease_id)
+    leaked |= queued
+    locks = (it.lock for it in report.flagged_locks if it.session_state is SessionState.DROPPED)
+    queued.update(lock.holder.lease_id for lock in locks if lock.holder)
+    leaks = (it for it in report.session_verdicts if it.confidence is not Confidence.POSSIBLE)
+    added = leaked & {*it.leases for it in leaks if it.kind in SESSION_LEAKS}
+    seen = (it for it in merge_clients(report) if it.leases & queued or _has_several(it, added))
+    programs, clients = {it.program for it in seen}, list_keyless_clients(report, *SessionState)
+    return [it for it in clients if it.program in programs and _has_several(it, leaked)]
 
 
 def list_leaking_pids(report: Report) -> list[int]:

@@ -21,7 +21,7 @@ import (
 const (
 	ttlSeconds     = 6
 	poolSize       = 4
-	leakedRequests = 10
+	leakedRequests = 6
 )
 
 var (

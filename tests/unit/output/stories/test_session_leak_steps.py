@@ -29,9 +29,13 @@ def leak_beside(other_locks):
 
 
 def searched(report, **lease_counts):
-    """Return the report after --local, which found that pid 1, 2, ... gained so many sessions."""
+    """Return the report after --local, in which pid 1, 2, ... left so many sessions open."""
     (leak,) = report.session_verdicts
-    keyless = tuple(session.trace.lease_id for session in report.sessions if session.is_gained)
+    keyless = tuple(
+        session.trace.lease_id
+        for session in report.sessions
+        if session.is_new and session.gave_up_on
+    )
     leases = iter(keyless)
     processes = (
         LocalProcess(pid=pid, program=name, user="app", leases=frozenset(islice(leases, kept)))
@@ -54,7 +58,7 @@ def test_unknown_process_is_searched_for_once_whatever_else_is_reported(other_lo
     assert not any("--sessions" in step for step in steps)
 
 
-def test_one_step_names_each_process_that_gained_three_sessions():
+def test_one_step_names_each_process_that_left_three_sessions_open():
     report = searched(leak_beside([]), replica=2, orders=3, billing=5)
 
     assert [step for step in commands(report) if "--sessions" in step] == [
@@ -68,18 +72,14 @@ def test_one_step_names_each_process_that_gained_three_sessions():
 def test_pool_of_another_service_gets_no_step_and_is_no_holder(incident, monkeypatch, is_leak_here):
     cluster, host = incident.cluster, FakeHost(monkeypatch)
     host.keep_alive(500, [cluster.session(15) for _ in range(4)])
-    for second in range(2, 20):
-        cluster.at(
-            cluster.now + second,
-            lambda: host.keep_alive(409, [cluster.session(15)][: int(is_leak_here)]),
-        )
+    leak_requests(incident, 20, lambda lease: host.keep_alive(409, [lease] * is_leak_here))
 
     first = incident.run("scan /jobs/")
     follow_up = incident.run("scan /jobs/ --local")
 
     assert "session leak" in first
     assert "Holder: app500" not in unwrapped(follow_up)
-    assert revoke_steps(follow_up) == is_leak_here * [
+    assert revoke_steps(follow_up)[1:] == is_leak_here * [
         "lockdoctor revoke --prefix /jobs/ --sessions --pid 409"
     ]
 
@@ -97,15 +97,15 @@ def test_note_on_keyless_leases_has_a_step_beside_other_findings(incident, sessi
 
 
 @pytest.mark.parametrize(
-    ("session_count", "is_gained", "has_step"),
+    ("session_count", "is_abandoned", "has_step"),
     [(9, True, False), (10, True, True), (10, False, False)],
 )
-def test_sessions_that_only_a_note_counts_have_a_step_if_their_process_gained_them(
-    session_count, is_gained, has_step
+def test_sessions_that_only_a_note_counts_have_a_step_if_waiters_left_them_open(
+    session_count, is_abandoned, has_step
 ):
     report = sampled(lambda cluster: [cluster.session(15) for _ in range(session_count)])
     report = replace(
-        report, sessions=tuple(replace(it, is_gained=is_gained) for it in report.sessions)
+        report, sessions=tuple(replace(it, is_abandoned=is_abandoned) for it in report.sessions)
     )
     leases = frozenset(session.trace.lease_id for session in report.sessions)
     process = LocalProcess(pid=7, program="orders", user="app", leases=leases)
@@ -126,13 +126,14 @@ def test_process_that_only_a_dump_names_is_searched_for_its_pid():
     assert "lockdoctor scan /my-lock/ --local" in commands(replace(report, processes=(dump,)))
 
 
-def leak_requests(incident, seconds):
+def leak_requests(incident, seconds, on_lease=lambda _: None):
     """Leak /jobs/orders, and the session of one request each second."""
     cluster = incident.cluster
     incident.lock("/jobs/orders")
 
     def request():
         lease = incident.lock("/jobs/orders")
+        on_lease(lease)
         cluster.at(cluster.now + 5, partial(incident.unlock, "/jobs/orders", lease))
 
     for second in range(1, seconds):

@@ -63,9 +63,9 @@ def with_evidence(*evidence, report=REPORT):
     return replace(report, lock_groups=(lock,))
 
 
-def gained(*leases):
-    """Return the keyless leases, of which these were granted during the scan."""
-    return tuple(replace(it, is_gained=it.trace.lease_id in leases) for it in REPORT.sessions)
+def abandoned(*leases):
+    """Return the keyless leases, of which these were left open by waiters that gave up."""
+    return tuple(replace(it, is_abandoned=it.trace.lease_id in leases) for it in REPORT.sessions)
 
 
 def is_known(report):
@@ -266,7 +266,7 @@ def test_fix_beside_other_places_is_a_condition_unless_a_stack_confirms_it(creat
 def test_fix_for_a_session_leak_asks_for_a_restart_only_if_no_step_ends_it(kept, needs_restart):
     leak = replace(LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=(*KEYLESS[:2],))
     (code,) = with_code_lists(with_evidence(leaking_code())).lock_code.values()
-    report = a_report(sessions=gained(*KEYLESS), session_verdicts=(leak,))
+    report = a_report(sessions=abandoned(*KEYLESS), session_verdicts=(leak,))
     report = replace(with_local(process(3, *KEYLESS[:kept]), report=report), session_code=code)
 
     assert ("restart" in dict(lines(report))["Fix"]) is needs_restart
@@ -314,7 +314,7 @@ def test_only_a_process_that_gained_three_is_the_holder_of_a_session_leak(gained
     leak = replace(
         LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=tuple(KEYLESS[:2])
     )
-    report = a_report(sessions=gained(*KEYLESS[:gained_count]), session_verdicts=(leak,))
+    report = a_report(sessions=abandoned(*KEYLESS[:gained_count]), session_verdicts=(leak,))
 
     searched = with_local(process(3, *KEYLESS[:4]), report=report)
 

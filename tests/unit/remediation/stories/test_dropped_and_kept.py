@@ -186,70 +186,65 @@ def test_kept_session_overrules_the_replay(incident, host, state, flags, typed):
 # Keyless leases
 
 
+def each_second(incident, action, times=19):
+    for second in range(1, times + 1):
+        incident.cluster.at(incident.cluster.now + second, action)
+
+
+def request(incident, host, state, *, gives_up):
+    """Open a session for one attempt on a lock, and never close it."""
+    name = "/l/job" if gives_up else "/l/free"
+    (lease,) = host.keep_alive(PID, [incident.lock(name)], state)
+    end = partial(incident.unlock, name, lease)
+    incident.cluster.at(incident.cluster.now + (2 if gives_up else 0.5), end)
+
+
+@pytest.mark.parametrize(("state", "added"), [(DROPPED, 0), (DROPPED, 2), (KEPT, 19), (None, 19)])
+def test_pool_or_workers_that_keep_only_lease_ids_get_no_step(incident, host, state, added):
+    incident.lock("/l/job")  # so that the scan lasts
+    open_sessions(incident, host, 55, state)
+    each_second(incident, partial(open_sessions, incident, host, 1, state), added)
+
+    screen = incident.run("scan /l/ --local")
+
+    assert (str(PID) in screen, list_session_steps(screen)) == (True, [])
+
+
 @pytest.mark.parametrize(
-    ("count", "state", "has_step"),
+    ("state", "gives_up", "has_step"),
     [
-        (9, DROPPED, False),
-        (10, DROPPED, True),
-        (55, DROPPED, True),
-        (55, KEPT, False),
-        (55, None, False),
+        (DROPPED, True, True),
+        (DROPPED, False, True),  # Unlock without Close
+        (None, True, True),  # any language
+        (None, False, False),  # a pool that has grown since Go's last collection
+        (KEPT, True, False),
+        (KEPT, False, False),
     ],
 )
-def test_process_that_gains_none_has_a_step_only_for_ten_dropped(
-    incident, host, count, state, has_step
-):
-    open_sessions(incident, host, count, state)
-    open_sessions(incident, host, 4, None, OTHER_PID)
-
-    screen = incident.run("scan /l/ --local")
-
-    step = f"lockdoctor revoke --prefix /l/ --sessions --pid {PID}"
-    assert list_session_steps(screen) == [step] * has_step
-    assert (str(OTHER_PID) in screen) is not has_step
-
-
-def leak_each_second(incident, host, pid, state=None):
-    cluster = incident.cluster
-    for second in range(1, 20):
-        cluster.at(cluster.now + second, partial(open_sessions, incident, host, 1, state, pid))
-
-
-def test_one_command_names_each_leaking_process_and_no_healthy_one(incident, host):
-    leak_each_second(incident, host, PID)
-    open_sessions(incident, host, 10, DROPPED, OTHER_PID)
-    healthy_pid = 500
-    open_sessions(incident, host, 4, DROPPED, healthy_pid)  # standbys that keep only lease IDs
-
-    screen = incident.run("scan /l/ --local")
-
-    (step,) = list_session_steps(screen)
-    assert step.endswith(f"--sessions --pid {PID} --pid {OTHER_PID}")
-    assert str(healthy_pid) not in screen
-
-
-@pytest.mark.parametrize(("dropped_count", "has_step"), [(2, False), (3, True)])
-def test_three_dropped_are_enough_if_the_process_gains_one(incident, host, dropped_count, has_step):
-    incident.lock("/l/job")  # so that the scan lasts
-    open_sessions(incident, host, dropped_count, DROPPED)
-    incident.cluster.at(incident.cluster.now + 2, partial(open_sessions, incident, host, 1, None))
+def test_sessions_that_are_left_after_one_use(incident, host, state, gives_up, has_step):
+    incident.lock("/l/job")
+    each_second(incident, partial(request, incident, host, state, gives_up=gives_up))
 
     assert bool(list_session_steps(incident.run("scan /l/ --local"))) is has_step
 
 
-def test_pool_that_grows_during_the_scan_has_no_step(incident, host):
-    open_sessions(incident, host, 3, KEPT)
-    leak_each_second(incident, host, PID)
+@pytest.mark.parametrize(("dropped_count", "has_step"), [(2, False), (3, True)])
+def test_dropped_lock_gives_three_old_sessions_their_step(incident, host, dropped_count, has_step):
+    hold(incident, host, DROPPED)
+    open_sessions(incident, host, dropped_count, DROPPED)
 
-    assert list_session_steps(incident.run("scan /l/ --local")) == []
+    assert bool(list_session_steps(incident.run("scan /l/ --local"))) is has_step
 
 
-def test_process_that_keeps_all_that_it_gains_is_named_but_has_no_step(incident, host):
-    leak_each_second(incident, host, PID, KEPT)
+def test_step_names_no_other_program_that_drops_sessions(incident, host):
+    incident.lock("/l/job")
+    each_second(incident, partial(request, incident, host, DROPPED, gives_up=True))
+    open_sessions(incident, host, 12, DROPPED, OTHER_PID)  # standbys that keep only lease IDs
 
-    screen = unwrapped(incident.run("scan /l/ --local"))
+    screen = incident.run("scan /l/ --local")
 
-    assert (f"Holder: app{PID}" in screen, list_session_steps(screen)) == (True, [])
+    assert list_session_steps(screen) == [f"lockdoctor revoke --prefix /l/ --sessions --pid {PID}"]
+    assert str(OTHER_PID) not in screen
 
 
 @pytest.mark.parametrize("flags", ["", "--force"])
