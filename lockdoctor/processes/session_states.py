@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import LocalProcess, SessionCreator, SessionState
 from lockdoctor.core.evidence.processes import SessionDropped
 from lockdoctor.core.locks.leases import LeaseId
@@ -17,6 +18,14 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport, SessionReport
 from lockdoctor.core.report.report import Report
+
+_PRECEDENCE = (
+    SessionState.KEPT,
+    SessionState.ID_KEPT,
+    SessionState.NOT_KNOWN,
+    SessionState.TOO_NEW,
+    SessionState.DROPPED,
+)
 
 
 class SessionStates:
@@ -31,9 +40,7 @@ class SessionStates:
     def find(self, lease_id: LeaseId) -> SessionState:
         """Return a lease's state. Of two processes that share it, either can still close it."""
         states = {owner.get_session_state(lease_id) for owner in self._owners.get(lease_id, ())}
-        if SessionState.KEPT in states:
-            return SessionState.KEPT
-        return SessionState.DROPPED if states == {SessionState.DROPPED} else SessionState.NOT_KNOWN
+        return min(states, key=_PRECEDENCE.index, default=SessionState.NOT_KNOWN)
 
     def drop_disproven(
         self, creators: Mapping[LeaseId, SessionCreator]
@@ -81,7 +88,10 @@ class SessionStates:
             return verdict.with_evidence(*dropped) if dropped and is_own else verdict
 
         verdicts = tuple(map(extend, report.verdicts))
-        return replace(report, session_state=self.find(lease_id), verdicts=verdicts)
+        state = HolderState(fact=HolderFact.SESSION_DROPPED) if dropped else None
+        return replace(
+            report, session_state=self.find(lease_id), holder_state=state, verdicts=verdicts
+        )
 
     def _add_to_session(self, session: SessionReport) -> SessionReport:
         lease_id = session.trace.lease_id

@@ -333,17 +333,21 @@ class Listener(NamedTuple):
 
 
 class SessionState(StrEnum):
-    """What Go's collector has decided about the concurrency.Session of a lease. Never stored."""
+    """What a Go process's memory says about the concurrency.Session of a lease. Never stored."""
 
     DROPPED = "dropped"
-    """It was collected, so the process cannot call Unlock or Close. Healthy leaders do this too."""
+    """
+    It was collected, and the program no longer has the lease's ID. So it can neither use nor end
+    the lease. A leader that locks for life does this too.
+    """
     KEPT = "kept"
     """It survived a collection, as does a leak that is still in a map."""
+    ID_KEPT = "id-kept"
+    """It was collected, but the program still has the lease's ID, as a standby does."""
+    TOO_NEW = "too-new"
+    """No collection has examined it yet. Go runs the next one within two minutes."""
     NOT_KNOWN = "not-known"
-    """
-    No collection has examined it, the lease has no Session, memory was skipped, or the language,
-    architecture or layout is untested.
-    """
+    """The lease has no Session, or see `LocalProcess.why_unread` and `has_never_collected`."""
 
 
 class LocalProcess(Struct, frozen=True, kw_only=True):
@@ -374,7 +378,15 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     Those of `leases` for which the client closed the keepalive channel when etcd lost its leader.
     """
     sessions: Mapping[LeaseId, SessionState] = frozendict()
-    """Those of `leases` whose session is known to be dropped or kept, whatever their keys are."""
+    """Those of `leases` whose session has a known state, whatever their keys are."""
+    why_unread: str = ""
+    """
+    Why the sessions and goroutines of a Go client could not be read; empty if they were.
+
+    It is a clause that is safe to print, such as `it was built with Go 1.28, which is not tested`.
+    """
+    has_never_collected: bool = False
+    """Whether Go's collector has yet to run. In a heap of under 4 MB, it never does."""
     int_leases: frozenset[LeaseId] = frozenset()
     """
     The leases whose IDs a Python process has as live `int` objects.

@@ -29,6 +29,7 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
+lazy from lockdoctor.core.evidence.holder_state import HolderState
 lazy from lockdoctor.core.inference.holds import HoldAge, WriteRate
 lazy from lockdoctor.core.inference.lease_origin import LeaseOrigin
 lazy from lockdoctor.core.inference.queue_activity import QueueActivity
@@ -138,6 +139,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """Whether a table sets its kind, and not only --kind. Set for leaks only."""
     session_state: SessionState = SessionState.NOT_KNOWN
     """What Go's collector says of the holder's Session. Set only for a mutex, and never stored."""
+    holder_state: HolderState | None = None
+    """What --local or --pid shows that the holder of a Go mutex is doing. Scripts ignore it."""
     equivalents: Sequence[Lock] = ()
     """Further locks that this report also covers. They sort after `lock` and were not analyzed."""
     write_rate: WriteRate | None = None
