@@ -75,7 +75,7 @@ def candidate_lines(
     names = [Client.of(process).description for process in candidates]
     more = f" and {len(names) - MAX_LISTED:,} more" if names[MAX_LISTED:] else ""
     each, subject = ("each ", "They") if candidates[1:] else ("", "It")
-    elsewhere = f"{_name_unsearched(report)}, or in another process"
+    elsewhere = f"{_name_unsearched(report)}, or in {_name_other_holders(report, lock, candidates)}"
     if has_only_old_replies(report, leases):
         fact, caution = "has had a keepalive reply, but no new one was seen.", ""
     elif len(leases) > 1:
@@ -90,6 +90,18 @@ def candidate_lines(
     text = f"{', '.join(names[:MAX_LISTED])}{more}: {each}{fact}{caution}"
     line = HolderLine(CANDIDATES, text)
     return [line] if candidates[1:] else [line, *log_lines(candidates)]
+
+
+def _name_other_holders(
+    report: Report, lock: LockReport | None, candidates: Sequence[LocalProcess]
+) -> str:
+    """Name the local clients that may be the holder, although they are not candidates."""
+    others = [process for process in _list_possible(report, lock) if process not in candidates]
+    # A worker that has dropped its lock object no longer has the ID, but another worker of the
+    # same service that tried the lock may have it. So name the candidates' peers first.
+    titles = {process.title for process in candidates}
+    others.sort(key=lambda process: (process.title not in titles, not process.is_cpython))
+    return _join_alternatives(others) if others else "another process"
 
 
 def _list_possible(report: Report, lock: LockReport | None) -> list[LocalProcess]:

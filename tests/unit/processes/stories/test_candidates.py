@@ -97,6 +97,12 @@ def test_candidate_does_not_rule_out_a_worker_that_has_dropped_its_lock_object()
 
     text = lines(report_with(GO, JAVA, ETCD, python(7), tried, leaked))["Candidates"]
 
+    assert text.endswith("or in python3 vol.py (pid 9), python3 (pid 7), java (pid 2) or 1 more.")
+
+
+def test_candidate_is_not_named_again_as_another_possible_holder():
+    text = lines(report_with(python(8, LEASE), ETCD))["Candidates"]
+
     assert text.endswith("or in another process.")
 
 
