@@ -1,5 +1,6 @@
 """Name the process behind each lease, with its logs and the locks that a restart would end."""
 
+import socket
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cached_property
@@ -9,6 +10,7 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.write_policy.facts import Role
+from lockdoctor.output.messages.candidates import list_candidates
 from lockdoctor.output.messages.clients import Client, log_lines, merge_clients
 from lockdoctor.output.messages.holder import recall_lease_holder
 from lockdoctor.remediation.lease_use import classify_work
@@ -27,8 +29,22 @@ class HolderIndex:
         name = found or recall_lease_holder(self._report, lease_id)
         return safe(name) if name else None
 
+    def name_candidates(self, lease_id: LeaseId) -> tuple[str, ...]:
+        """Name the processes that only have a lease's ID, if no run has found its process."""
+        if self.name_process(lease_id):
+            return ()
+        return tuple(Client.of(found).name for found in list_candidates(self._report, [lease_id]))
+
     def list_logs(self, lease_id: LeaseId) -> tuple[str, ...]:
-        processes = (client.local for client in self._find_clients(lease_id) if client.local)
+        """Return the logs of a lease's process, or else of its candidates."""
+        clients = list(self._find_clients(lease_id))
+        seen = self._report.seen_holders.get(lease_id)
+        if not (clients or seen):
+            clients = list(map(Client.of, list_candidates(self._report, [lease_id])))
+        # Outside Go, only a keepalive reply identifies a holder, and a follow-up waits for none.
+        elif not clients and seen and seen.host == socket.gethostname():
+            clients = [client for client in self._clients if client.name == seen.process]
+        processes = (client.local for client in clients if client.local)
         return tuple(line.text for line in log_lines(processes))
 
     def list_other_work(self, lease_id: LeaseId) -> tuple[bytes, ...]:
