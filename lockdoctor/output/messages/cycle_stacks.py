@@ -5,24 +5,20 @@ That tells the two diagnoses apart. A deadlocked job waits inside the code that 
 Beside a leak or a long job, only unrelated requests wait.
 """
 
-import re
 from collections.abc import Iterator, Sequence
 from heapq import nlargest
 
-from lockdoctor.core.evidence.code import CodePlace
-from lockdoctor.core.evidence.process_data import Frame, LockWaiters
+from lockdoctor.core.evidence.process_data import LockWaiters
 from lockdoctor.core.formatting import count, lower_bound
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
 from lockdoctor.core.report.code_list import MAX_STACK_FRAMES, ListedPlace
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.holder_facts import format_stack
 
 MAX_WAITING_STACKS = 3
 
 HOW_TO_READ = "In a deadlock, the code that holds this lock is on such a stack."
-
-_QUALIFIERS = re.compile(r"^(?:.*/)?[^.]+\.(?:\(.*?\)\.)?")
-"""A function's import path, package and receiver, as in `acme/jobs.(*Queue).Take`."""
 
 
 def describe_lock_waits(
@@ -51,7 +47,7 @@ def describe_lock_waits(
             hidden = len(waiting) - len(shown)
             remarks += [f"{count(hidden, 'more stack')}."] if hidden else []
             remarks.append(HOW_TO_READ)
-        stack = " < ".join(map(_format_frame, waiters.frames[:MAX_STACK_FRAMES]))
+        stack = format_stack(waiters.frames[:MAX_STACK_FRAMES])
         yield f"Lock < {stack}\n{' '.join(remarks)}"
 
 
@@ -69,7 +65,3 @@ def _describe_wait(waiters: LockWaiters) -> str:
         return f"{text}."
     which = " one" if waiters.goroutines > 1 else ""
     return f"{text},{which} for {lower_bound(waiters.wait.at_least_s)}."
-
-
-def _format_frame(frame: Frame) -> str:
-    return CodePlace(frame.file, frame.line, _QUALIFIERS.sub("", frame.function)).describe()

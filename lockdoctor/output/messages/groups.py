@@ -22,6 +22,7 @@ from lockdoctor.output.messages.findings import (
 from lockdoctor.output.messages.holder import has_dropped_sessions
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
 from lockdoctor.output.messages.situations import (
+    UNPROVEN,
     Situation,
     classify_finding,
 )
@@ -40,13 +41,10 @@ TEXTS: Mapping[Situation, tuple[str, str]] = {
     ),
     Situation.DROPPED: (
         "probable leak",
-        "Probably leaked: the process has dropped the Session, so it cannot call Unlock or Close.",
+        "Probably leaked: the process can no longer call Unlock. A lock for life looks the same.",
     ),
     Situation.RETURNED: ("probable leak", "Probably leaked: its function returned without Unlock."),
-    Situation.OPEN_SESSIONS: (
-        "probable leak",
-        "Probably leaked: waiters give up without closing their sessions, as the holder may have.",
-    ),
+    Situation.HUNG: ("possible hang", "Hung, or waiting for something slow?"),
     # Two healthy replicas form such a cycle after one request each.
     Situation.RETRIES: (
         "long hold",
@@ -59,14 +57,9 @@ TEXTS: Mapping[Situation, tuple[str, str]] = {
     Situation.BEFORE_LIMIT: ("long hold", "Within the limit so far, but may be older than seen."),
     Situation.MAY_BE_WAITING: ("possible waiter", "May be waiting behind an older key."),
     Situation.PRESUMED_LEADER: ("possible leader", "Named like a leader, which is held by design."),
+    Situation.RAN: ("long hold", "Long job or retry loop? Its goroutine ran during the scan."),
 }
 """The noun in the summary, and the sentence. Any other finding's own headline explains it."""
-
-_WITH_LEADER = {
-    Situation.DROPPED: "{} So has a leader that locks for life: look for progress in the log.",
-    Situation.LONG_HOLD: "Leak, long job or leader?",
-}
-"""The sentence for a group in which a lock may be a leader's."""
 
 _WITH_EXPIRY = {Situation.OVER_LIMIT, Situation.OVER_LIMIT_OR_LEADER, Situation.LONG_HOLD}
 
@@ -90,13 +83,18 @@ def group_locks(report: Report, locks: Sequence[LockReport] | None = None) -> li
     for lock in report.flagged_locks if locks is None else locks:
         verdict = main_verdict(lock)
         situation = classify_finding(Finding(verdict, lock))
-        if situation is Situation.LONG_HOLD and lock.lock.name in retrying:
+        if situation in UNPROVEN and lock.lock.name in retrying:
             situation = Situation.RETRIES
         key: tuple[object, ...] = verdict.severity, situation, situation in TEXTS or verdict.kind
         if situation in _WITH_EXPIRY:
             key += not lock.slow_expiry, lock.is_not_kept_alive
         groups.setdefault(key, Group(situation, [])).locks.append(lock)
     return sorted(groups.values(), key=lambda it: (-it.verdict.severity, it.situation.value))
+
+
+def order_locks(report: Report, locks: Sequence[LockReport]) -> list[LockReport]:
+    """Sort some locks as a report's groups do. Within a group, they keep their order."""
+    return [lock for group in group_locks(report, locks) for lock in group.locks]
 
 
 def explain_group(group: Group, report: Report) -> str:
@@ -106,8 +104,10 @@ def explain_group(group: Group, report: Report) -> str:
         first = Finding(group.verdict, locks[0])
         return finding_headline(first, report) if locks[1:] else finding_text(first, report)
     _, text = TEXTS[situation]
-    if any(lock.may_be_leader for lock in locks):
-        text = _WITH_LEADER.get(situation, "{}").format(text)
+    if situation is Situation.LONG_HOLD and any(lock.may_be_leader for lock in locks):
+        text = "Leak, long job or leader?"
+    if situation is Situation.RAN and len(locks) > 1:
+        text = text.replace("Its goroutine", "Their goroutines")
     if situation in _WITH_EXPIRY:
         text += f" {_describe_expiry(locks, report)}"
     if situation is Situation.LONG_HOLD:

@@ -2,16 +2,15 @@
 
 import enum
 
-from lockdoctor.core.evidence.code import LeakingCode, StillRunning
+from lockdoctor.core.evidence.code import LeakingCode
+from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.holds import MovesByExpiry
-from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
     SESSION_LEAKS,
     Verdict,
     VerdictKind,
-    first_evidence,
 )
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line
@@ -27,10 +26,11 @@ class Situation(enum.Enum):
     OVER_LIMIT_OR_LEADER = enum.auto()
     HOLDER_EXITED = enum.auto()
     DROPPED = enum.auto()
-    """The holder has dropped its Session, as some healthy jobs do too."""
+    """The holder has dropped its Session or its Mutex, as one that locks for life does too."""
     RETURNED = enum.auto()
     """A stack shows that the function that acquired the lock has returned without releasing it."""
-    OPEN_SESSIONS = enum.auto()
+    HUNG = enum.auto()
+    """No goroutine that has the lock has run for long. It may be waiting for something slow."""
     RETRIES = enum.auto()
     """A long hold in a cycle of waits that time out. Only a report's groups tell these apart."""
     LONG_HOLD = enum.auto()
@@ -51,14 +51,16 @@ class Situation(enum.Enum):
     SLOW_HOLDER = enum.auto()
     SESSION_LEAK = enum.auto()
     OTHER = enum.auto()
+    RAN = enum.auto()
+    """A long hold whose goroutine ran. That does not make it healthy: a retry loop runs too."""
 
     __hash__ = object.__hash__  # Enum's own is Python code, and runs for each finding
 
 
-PROVEN = frozenset({Situation.OVER_LIMIT, Situation.RETURNED, Situation.OPEN_SESSIONS})
+PROVEN = frozenset({Situation.OVER_LIMIT, Situation.RETURNED})
 """The situations in which a hold is known to have leaked, and its holder is not a leader."""
 
-UNPROVEN = frozenset({Situation.DROPPED, Situation.LONG_HOLD})
+UNPROVEN = frozenset({Situation.DROPPED, Situation.HUNG, Situation.LONG_HOLD, Situation.RAN})
 """The situations in which only the user can tell whether a hold has leaked."""
 
 RELEASABLE = PROVEN | UNPROVEN | {Situation.OVER_LIMIT_OR_LEADER}
@@ -96,10 +98,19 @@ def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
         return Situation.OVER_LIMIT_OR_LEADER if may_lead else Situation.OVER_LIMIT
     if lock.max_hold_s is not None:
         return Situation.BEFORE_LIMIT
-    code, running = find_code_answer(finding), first_evidence([verdict], StillRunning)
+    code = find_code_answer(finding)
     if isinstance(code, LeakingCode) and code.rules_out_normal_use:
         return Situation.RETURNED
-    # A holder that is still running may just be slow.
-    if lock.leaks_sessions and (running is None or running.parked_in):
-        return Situation.OPEN_SESSIONS
-    return Situation.DROPPED if lock.session_state is SessionState.DROPPED else Situation.LONG_HOLD
+    return _classify_long_hold(lock)
+
+
+def _classify_long_hold(lock: LockReport) -> Situation:
+    """Sort a hold that nothing else explains by what its holder is doing."""
+    state = lock.holder_state
+    if state is None or lock.cycle:
+        return Situation.LONG_HOLD
+    if state.is_probable_leak:
+        return Situation.DROPPED
+    if state.is_possible_hang:
+        return Situation.HUNG
+    return Situation.RAN if state.fact is HolderFact.RAN else Situation.LONG_HOLD

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.holds import Held
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.renewals import NotRenewed
@@ -91,9 +92,16 @@ HOLDS_BY_SITUATION: dict[str, Callable[[str], LockReport]] = {
         has_client_exited=True,
         renewals=0,
     ),
-    "dropped": lambda name: a_hold(name, session_state=SessionState.DROPPED),
+    "dropped": lambda name: a_hold(
+        name,
+        session_state=SessionState.DROPPED,
+        holder_state=HolderState(fact=HolderFact.SESSION_DROPPED),
+    ),
     "returned": lambda name: a_hold(name, _SUSPECT, leaking_code(rule="lock-not-released")),
-    "open-sessions": lambda name: a_hold(name, waiters=3, leaks_sessions=True),
+    "hung": lambda name: a_hold(
+        name, waiters=3, holder_state=HolderState(fact=HolderFact.WAITING, waited_s=840.0)
+    ),
+    "ran": lambda name: a_hold(name, holder_state=HolderState(fact=HolderFact.RAN)),
     "long-hold": lambda name: a_hold(name, waiters=1),
     "long-ttl": lambda name: a_hold(name, _SUSPECT, SlowExpiry(3000.0, NOON + 3000)),
     "before-limit": lambda name: a_hold(name, waiters=1, max_hold_s=600.0),

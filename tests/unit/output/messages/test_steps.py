@@ -103,10 +103,15 @@ def test_healthy_lock_stays_ok_beside_another_services_session_leak():
     assert "Nothing ties them to /leader/" in " ".join(messages.values())
 
 
-def test_lock_that_leaks_its_own_sessions_is_not_offered_as_a_leader():
+def test_lock_whose_waiters_leak_sessions_may_still_be_healthy():
     report = sampled(incidents.per_request_leak)
 
-    assert labels(report) == ["Find the holder", "Free the lock", "Trace the sessions"]
+    assert labels(report) == [
+        "Find the holder",
+        "If it has leaked",
+        "If it is healthy",
+        "Trace the sessions",
+    ]
     assert next_steps(report)[1].note == "the next holder may leak too"
     assert not offers_a_leader(report)
 

@@ -92,8 +92,7 @@ def test_session_leak_gets_advice_of_its_own():
         ((code_lead(),), {"waiters": 3, **FAR_LONGER}, False),
         ((replace(CAN_LEAK, creator=CreatorState.INSIDE),), {}, False),
         ((StillRunning("a.go", 9, "run"),), {"leaks_sessions": True}, False),
-        ((StillRunning("a.go", 9, "run", parked_in="select {}"),), {"leaks_sessions": True}, True),
-        ((), {"leaks_sessions": True, **FAR_LONGER}, True),
+        ((), {"leaks_sessions": True, **FAR_LONGER}, False),
         ((RETURNED,), {}, True),
     ],
 )
