@@ -125,6 +125,7 @@ def render_revoke_plan(
     # A question about a process's sessions counts them, and their IDs mean nothing to the user.
     rows = [it for it in targets if it.approved_holds or not (will_prompt and it.process)]
     overview: list[RenderableType] = [_build_table(rows, plan)] if rows else []
+    overview += map(Text, _list_usual_lengths(unasked))
     doubts = (*list_doubts(unasked, is_alone=is_alone), *list_healthy_uses(targets))
     effects = list_effects(
         [] if will_prompt else [it for it in targets if not it.alternative], plan
@@ -157,6 +158,13 @@ def render_revoke_plan(
         if index:
             yield _BLANK
         yield from block
+
+
+def _list_usual_lengths(targets: Sequence[Target]) -> Iterator[str]:
+    """Yield how long the locks are usually held, in the words of their questions."""
+    for length in dict.fromkeys(target.usual_length for target in targets if target.usual_length):
+        alike = [target for target in targets if target.usual_length == length]
+        yield f"Hold time of {name_targets(alike)}: {length}."
 
 
 def _list_unread(plan: RevokePlan) -> Iterator[str]:

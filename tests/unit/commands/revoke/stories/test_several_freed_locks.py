@@ -60,6 +60,12 @@ def test_prompt_gives_the_usual_length_only_if_the_scan_saw_one():
     assert "similar locks" not in free(SETTLEMENT)
 
 
+@pytest.mark.usefixtures("etcd")
+def test_dry_run_gives_the_usual_length_that_a_prompt_gives_in_its_question():
+    assert f"Hold time of {MANIFEST}: similar locks 1s." in free(MANIFEST, "--dry-run")
+    assert "Hold time" not in free(SETTLEMENT, "--dry-run") + free(MANIFEST)
+
+
 @pytest.mark.parametrize("is_in_config", [False, True])
 def test_plain_key_may_be_a_leader_unless_the_config_calls_it_a_lock(incident, is_in_config):
     put(incident, UNKNOWN_KEY)
