@@ -101,6 +101,7 @@ RESULT_STYLES = {
     Result.UNKNOWN: "bold red",
 }
 
+_UNCHANGED = frozenset({Result.ALREADY_GONE, Result.REFUSED, Result.FAILED})
 _NO_FLAGS = RevokeSuggestions()
 _BLANK = Text()
 
@@ -452,11 +453,11 @@ def is_summed_up(result: ActionResult[Target], plan: RevokePlan, *, has_prompted
     """
     Return whether a result is left to the summary, because there may be a thousand like it.
 
-    That is a target for which no write was sent or, after a prompt, a revoked session.
+    That is a target for which nothing was changed or, after a prompt, a revoked session.
     """
-    is_revoked = result.result is Result.DONE and not result.unrecorded
-    is_counted = has_prompted and is_revoked and not result.target.approved_holds
-    return (is_counted or result.entry_id is None) and len(plan.targets) > 1
+    is_counted = has_prompted and result.result is Result.DONE and not result.target.approved_holds
+    is_alike = is_counted or result.result in _UNCHANGED
+    return is_alike and not result.unrecorded and len(plan.targets) > 1
 
 
 def render_handovers(handovers: Sequence[Handover], plan: RevokePlan, stopped: str | None) -> Parts:
@@ -506,13 +507,9 @@ def render_revoke_summary(
     totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)
     totals["not attempted"] = len(plan.targets) - len(report.results)
     summed_up = [it for it in report.results if is_summed_up(it, plan, has_prompted=has_prompted)]
-    by_cause = defaultdict(list)
-    for result in (result for result in summed_up if result.entry_id is None):
-        by_cause[describe_action_result(result), result.result].append(result.target)
-    for (text, outcome), targets in by_cause.items():
-        yield Text.assemble((f"{name_targets(targets)}: ", "bold"), (text, RESULT_STYLES[outcome]))
+    yield from _render_causes([result for result in summed_up if result.result in _UNCHANGED])
     sessions = list(_list_spared_sessions(plan, commands)) if has_prompted else []
-    if revoked := sum(result.entry_id is not None for result in summed_up):
+    if revoked := sum(result.result is Result.DONE for result in summed_up):
         sessions.insert(0, f"Revoked {count(revoked, 'lease')} (see `{commands.journal()}`).")
     if sessions:
         yield Text(" ".join(sessions))
@@ -530,6 +527,21 @@ def render_revoke_summary(
         steps.append(Step("Watch from cron", line))
     if steps:
         yield StepList(steps)
+
+
+def _render_causes(results: Sequence[ActionResult[Target]]) -> Parts:
+    """Render one line for each reason why targets were left unchanged."""
+    by_cause = defaultdict(list)
+    for result in results:
+        # A change's sentence may name a key, so it would differ for each target.
+        changes = frozenset(map(type, result.changed))
+        by_cause[result.result, changes, result.failure].append(result)
+    for first, *others in by_cause.values():
+        text = describe_action_result(first)
+        if any(other.changed != first.changed for other in others):
+            text += " The same goes for the rest."
+        names = name_targets([result.target for result in (first, *others)])
+        yield Text.assemble((f"{names}: ", "bold"), (text, RESULT_STYLES[first.result]))
 
 
 def _list_keyless_lease_steps(

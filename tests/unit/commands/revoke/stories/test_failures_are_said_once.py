@@ -2,7 +2,9 @@
 
 import pytest
 
+from lockdoctor.core.locks.actions import Result
 from lockdoctor.etcd.writer import EtcdWriter
+from lockdoctor.remediation.history_update import ReleaseRecorder
 from tests.support.commands.incident import keys_of, unwrapped
 from tests.support.commands.races import while_answering
 
@@ -56,3 +58,46 @@ def test_election_refuses_every_remaining_target_in_one_line(incident):
     assert screen.count("elected a new leader") == 1
     assert "30 keyless leases: Refused" in screen
     assert (incident.status, len(incident.cluster.lease_ids)) == (1, 30)
+
+
+@pytest.mark.parametrize("cause", ["elected a new leader", "Already gone", "was attached"])
+def test_change_during_the_writes_gets_one_line_for_all_remaining_targets(
+    incident, monkeypatch, cause
+):
+    cluster = incident.cluster
+    for _ in range(30):
+        cluster.session(15)
+    record = ReleaseRecorder.add
+
+    def change_after_the_fifth_revoke(recorder, result):
+        record(recorder, result)
+        if result.result is not Result.DONE or len(cluster.lease_ids) != 25:
+            return
+        if cause == "elected a new leader":
+            cluster.change_leader()
+        for lease in cluster.lease_ids:
+            if cause == "Already gone":
+                cluster.revoke(lease)
+            elif cause == "was attached":
+                incident.lock("/l/a", lease)
+
+    monkeypatch.setattr(ReleaseRecorder, "add", change_after_the_fifth_revoke)
+
+    screen = unwrapped(incident.run("revoke --sessions --force", "30\n"))
+
+    assert (screen.count(cause), screen.count("25 keyless leases: ")) == (1, 1)
+    assert "Revoked 5 leases" in screen
+    assert ("The same goes for the rest" in screen) is (cause == "was attached")
+
+
+def test_refusals_with_different_causes_keep_their_own_lines(incident):
+    first, second = incident.lock("/l/a"), incident.lock("/l/b")
+
+    def change_both():
+        incident.unlock("/l/a", first)
+        incident.cluster.put(b"/l/b/%x" % second, b"busy", second)
+
+    with while_answering(change_both):
+        screen = unwrapped(incident.run("revoke -p /l/ --max-hold 1s", "2\n"))
+
+    assert (screen.count("already been deleted"), screen.count("was modified")) == (1, 1)
