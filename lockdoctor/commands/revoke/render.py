@@ -220,7 +220,7 @@ class _Row(NamedTuple):
     lease: str
     held: str = EMPTY_CELL
     waiters: str = EMPTY_CELL
-    deletes: str = "no keys"
+    deletes: str = "lease only"
 
 
 class _PlanTable(NamedTable, frozen=True):
@@ -294,18 +294,15 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
 
 
 def _describe_deletions(target: Target, plan: RevokePlan) -> str:
-    """Return the DELETES column for a target: how many keys its action deletes, and when."""
+    """Return the DELETES column for a target: what its action deletes, and when."""
     keys = count(len(target.affected_keys), "key")
     if target.alternative:
         return "you choose"
     if target.action is Action.QUARANTINE:
         return f"{keys} after {duration(plan.quarantine_s)}"
-    if target.action is Action.RELEASE and target.lease_id:
-        return f"{keys} (lease stays)"
-    hold, *more = target.approved_holds
-    if more or target.others:
-        return keys
-    return f"{keys} ({'the lock' if hold.is_holder else 'a waiter'})"
+    if target.action is Action.REVOKE:
+        return f"lease and {keys}"
+    return f"{keys} (lease stays)" if target.lease_id else keys
 
 
 def _render_other_keys(target: Target, unasked: Sequence[Target]) -> Parts:

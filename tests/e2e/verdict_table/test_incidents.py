@@ -88,7 +88,7 @@ def restart_the_holder(bench, machine):
         assert "kept alive" not in unwrapped(show.stdout), show
         step = suggested_revoke(show)
         plan = machine.run(*step, "--dry-run")
-        assert "1 key (the lock)" in plan.stdout, plan
+        assert "lease and 1 key" in plan.stdout, plan
         assert "is still working" in unwrapped(plan.stdout), plan  # a child may be
         assert suggested_revoke(machine.run("scan", "/restarted/", "--window=2s")) == step
 

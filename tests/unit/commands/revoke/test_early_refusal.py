@@ -19,7 +19,7 @@ def test_yes_without_a_limit_refuses_at_once_with_a_command_that_works(incident,
     assert (incident.status, incident.took_s < 5) == (1, True)
     (step,) = revoke_steps(refusal)
     assert "--force" not in step
-    assert "1 key (the lock)" in incident.run(f"{step} --dry-run")
+    assert "lease and 1 key" in incident.run(f"{step} --dry-run")
 
 
 @pytest.mark.parametrize("flags", ["--max-hold 5s", "--verdict suspect"])
