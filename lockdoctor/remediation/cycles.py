@@ -162,12 +162,11 @@ class CycleFinder:
 
     async def _read_queue(self, lock: Lock) -> Queue:
         """Return a lock with the sessions that wait for it, or have recently tried to."""
-        # The replay takes a second, and a prompt should agree with the scan that suggested it.
-        is_scanned = self._find_prefix(lock).startswith(self._report.prefixes)
-        needs_replay = not (self._request.caller is Caller.PROMPT and is_scanned)
-        if needs_replay and lock.name not in self._attempts:
+        # Even a scanned lock is replayed: a report lists only the attempts behind a stuck hold, and
+        # a follow-up has not watched at all.
+        if lock.name not in self._attempts:
             self._attempts[lock.name] = await self._watch_attempts(lock)
-        past = (*self._earlier.get(lock.name, ()), *self._attempts.get(lock.name, ()))
+        past = (*self._earlier.get(lock.name, ()), *self._attempts[lock.name])
         return Queue(lock, {key.lease_id for key in lock.waiters}.union(past))
 
     async def _watch_attempts(

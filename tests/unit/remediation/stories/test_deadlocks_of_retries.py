@@ -195,6 +195,20 @@ def test_unlisted_waiter_adds_no_deadlock_question_to_another_lock(incident, nam
     assert "deadlock" not in screen
 
 
+@pytest.mark.parametrize("is_mutual", [False, True])
+def test_retries_that_begin_during_the_scan_get_the_question_for_a_cycle(incident, is_mutual):
+    cluster, first = incident.cluster, incident.lock(A)
+
+    def start_second_job():
+        keep_trying(incident, A, incident.lock(B))
+        keep_trying(incident, B, first if is_mutual else cluster.session(15))
+
+    cluster.at(cluster.now + 1.5, start_second_job)
+    screen = incident.run("revoke -p /shop/ --max-hold 3s", "\n\n")
+
+    assert ("deadlock or leak" in screen) is is_mutual
+
+
 def test_no_command_ends_the_session_of_a_declared_job(incident):
     Path("lockdoctor.toml").write_text(f'[[lock]]\nname = "{B}"\nmax_hold = "1d"\n')
     deadlock_replicas(incident, leader=0)
