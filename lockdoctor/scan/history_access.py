@@ -223,15 +223,20 @@ class RunHistory:
         )
         return advance_prior_runs(self._build_record(data, report), prior_runs)
 
-    def record(self, data: ScanData, report: Report) -> Report:
-        """Store the run and prune the history. Return the report with any history errors added."""
+    def record(self, data: ScanData, report: Report, stored: Report | None = None) -> Report:
+        """
+        Store the run and prune the history. Return the report with any history errors added.
+
+        Args:
+            stored: The report before any findings from a process's memory, which are never stored.
+        """
         if self._history is None:
             return report
         notes: list[HistoryNotPruned] = []
         # Without `prior_runs`, the history was never loaded. Without prefixes, no keys were read.
         if self.prior_runs is not None and self._request.prefixes:
             try:
-                ended = self._history.record(self._build_record(data, report))
+                ended = self._history.record(self._build_record(data, report, stored))
             except HistoryError as error:
                 self._note_failure(Part.OWN_RUN, error)
             else:
@@ -255,18 +260,20 @@ class RunHistory:
                 return False
         return True
 
-    def _build_record(self, data: ScanData, report: Report) -> RunRecord:
+    def _build_record(
+        self, data: ScanData, shown: Report, stored: Report | None = None
+    ) -> RunRecord:
         """Build the record to store, with accepted findings applied."""
         request = self._request
-        today = datetime.fromtimestamp(report.started_at, UTC).date()
-        report = apply_acceptances(report, request.acceptances, today)
+        today = datetime.fromtimestamp(shown.started_at, UTC).date()
+        report = apply_acceptances(stored or shown, request.acceptances, today)
         record = build_run_record(data, report, request.mode.value, request.judged_by)
         # The history labels a cluster with its name in lockdoctor.toml, or else with its endpoint.
         record = replace(
             record,
             endpoint=request.cluster_name or record.endpoint,
             addresses=request.addresses,
-            shared=tuple(list_shown_sharing(report.lock_groups)),
+            shared=tuple(list_shown_sharing(shown.lock_groups)),  # from --source
             expiries_before=self.expiries_before,
             expiries_after=self.expiries_after,
         )

@@ -11,6 +11,7 @@ from lockdoctor.core.evidence import (
 from lockdoctor.core.evidence import coverage as coverage_gaps
 from lockdoctor.core.evidence import holds as held
 from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.evidence.holder_activity import HolderActivity
 from lockdoctor.core.evidence.keys import NoLeader
 from lockdoctor.core.model.verdict import Advice, UndeterminedReason, VerdictKind
 from lockdoctor.core.report import notes
@@ -31,6 +32,7 @@ NEVER: dict[Sentence, str] = {
     KeysOutside: _MAP,
     processes.KeptAliveBy: _PROCESSES,
     processes.SessionDropped: _PROCESSES,
+    HolderActivity: _PROCESSES,
     leads.CodeLead: _PROCESSES,
     leads.CodeCallers: _PROCESSES,
     leads.CodeMentions: _PROCESSES,

@@ -137,6 +137,7 @@ def build_revoke_scan_request(
         decides_all_sessions=True,
         watches_lease_use=selection.sessions,
         may_follow_up=may_follow_up,
+        is_script=selection.caller is Caller.SCRIPT,
     )
 
 

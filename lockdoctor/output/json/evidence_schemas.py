@@ -17,6 +17,7 @@ from msgspec.structs import fields as fields_of
 from lockdoctor.core.evidence import (
     code,
     groups,
+    holder_activity,
     holds,
     keys,
     leads,
@@ -39,6 +40,7 @@ _MODULES = (
     sessions,
     groups,
     processes,
+    holder_activity,
     code,
     leads,
 )

@@ -14,6 +14,8 @@ from lockdoctor.core.evidence.code import (
     StillRunning,
 )
 from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holder_activity import HolderActivity
+from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.leads import (
     CodeCallers,
     CodeLead,
@@ -137,6 +139,8 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     SessionDropped("orders (pid 4711)", 4711, holds_lock=True),
     SessionDropped("orders (pid 4711)", 4711),
     SessionDropped("orders (pid 4711)", 4711, sessions=19),
+    HolderActivity(HolderFact.MUTEX_DROPPED),
+    HolderActivity(HolderFact.WAITING, 840.0, "send (probe.go:45) < preheat (ovens.go:57)"),
     leaking_code(),
     leaking_code(other_sessions=14),
     leaking_code(creator=CreatorState.INSIDE),

@@ -20,6 +20,7 @@ EVIDENCE = {
     "similar-released",
     "opener-parked",
     "session-dropped",
+    "holder-activity",
     "by-design",
     "claimed-age",
     "earlier-holds",

@@ -199,7 +199,7 @@ def request(incident, host, state, *, gives_up):
     incident.cluster.at(incident.cluster.now + (2 if gives_up else 0.5), end)
 
 
-@pytest.mark.parametrize(("state", "added"), [(DROPPED, 0), (DROPPED, 2), (KEPT, 19), (None, 19)])
+@pytest.mark.parametrize(("state", "added"), [(SessionState.ID_KEPT, 19), (KEPT, 19), (None, 19)])
 def test_pool_or_workers_that_keep_only_lease_ids_get_no_step(incident, host, state, added):
     incident.lock("/l/job")  # so that the scan lasts
     open_sessions(incident, host, 55, state)
