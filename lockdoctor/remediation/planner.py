@@ -293,6 +293,7 @@ def _add_holder(
         target,
         alternative=other and _add_holder(other, report, candidate, holders),
         process=holders.name_process(lease_id) or _read_claimed_holder(candidate),
+        candidates=holders.name_candidates(lease_id),
         logs=holders.list_logs(lease_id),
         other_work=holders.list_other_work(lease_id) if may_end_session else (),
         own_waiters=_count_own_waiters(report, candidate),
