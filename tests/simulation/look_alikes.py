@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation.predicates.registry import NEAR_S, Claim
-from tests.simulation.truth import LeaseLife
+from tests.simulation.truth import End, LeaseLife
 
 
 class LookAlike(NamedTuple):
@@ -33,6 +33,20 @@ def _has_late_waiter(claim: Claim) -> bool:
     return any(_was_late(claim, lease) for lease in leases)
 
 
+def _was_revoked_at_deadline(claim: Claim) -> bool:
+    """
+    Return whether the lease of a silent holder was revoked in its last second.
+
+    etcd rounds TTLs down to seconds, and deletes the keys of a revoked and an expired lease alike.
+    """
+    return any(
+        lease.end is End.REVOKED
+        and lease.deadline - lease.ended_at <= 1 + NEAR_S
+        and _was_late(claim, lease)
+        for lease in claim.named_leases
+    )
+
+
 def _have_idle_sessions_grown(claim: Claim) -> bool:
     """Return whether the sessions idle by design, and became more. A steady pool is no excuse."""
     named, now = claim.named_leases, claim.run.ended_at
@@ -53,6 +67,9 @@ LOOK_ALIKES = {
     VerdictKind.EXPIRING: _LATE_HOLDER,
     VerdictKind.EXPIRING_WAITERS: LookAlike(_LATE, _has_late_waiter),
     VerdictKind.RESET_BY_ELECTIONS: _LATE_HOLDER,
+    VerdictKind.LOST_LOCK: LookAlike(
+        "a revoke in the last second of a lease without keepalives", _was_revoked_at_deadline
+    ),
     VerdictKind.LEAKED_SESSION: _POOL,
     VerdictKind.SESSION_PILE_UP: _POOL,
     # Only these locks have jobs of varied lengths. degrees.py limits how many may be accused.

@@ -35,6 +35,7 @@ RARE_WORLDS = {
     30004470: "unlock near the deadline during a continuous scan",
     270030050: "crash loop whose dead leases were each renewed once",
     270080156: "keepalive just after an election, hidden by rounding",
+    270091340: "crashed holder's lease is revoked just before it would expire",
     915151430: "election during a hold, and a later hold that expires",
 }
 
