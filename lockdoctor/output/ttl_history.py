@@ -45,6 +45,15 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
     """The time between keepalives; None unless it was measured and is regular."""
     leader_changes: tuple[float, ...] = ()
     """When a new raft term was first seen. A new etcd leader resets every TTL."""
+    unsampled_s: float = 0.0
+    """How old the last sample is, or 0 if it is current. See `measure_unsampled_s`."""
+
+    @property
+    def remaining_s(self) -> int:
+        """The TTL at the time of the report. After a gap in the samples, it is a lower bound."""
+        last_s = self.samples[-1].ttl_s
+        # Only etcd can say that a lease has expired: a keepalive may have followed the sample.
+        return max(min(0, last_s), last_s - math.ceil(self.unsampled_s))
 
     @property
     def floor_s(self) -> int:
@@ -112,7 +121,19 @@ def ttl_history(
             for before, after in pairwise(samples)
             if before.raft_term != after.raft_term
         ),
+        unsampled_s=measure_unsampled_s(trace),
     )
+
+
+def measure_unsampled_s(trace: RenewalTrace) -> float:
+    """
+    Return the age of a lease's last sample at the time of the report; 0 if it is current.
+
+    Only the charted holders are sampled every second. `serve` and `watch` sample any other lease
+    about twice per TTL, and a scan stops sampling a lease once it is decided.
+    """
+    age_s = trace.as_of - trace.last.asked_at if trace.last else 0.0
+    return age_s if age_s > MAX_SAMPLE_GAP_S else 0.0
 
 
 def find_keepalive_interval(trace: RenewalTrace) -> float | None:

@@ -21,6 +21,7 @@ from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.inference.ttl_resets import RenewalTrace, Traces
 from lockdoctor.core.inference.watch_events import WatchEvent
 from lockdoctor.core.locks.configured_kinds import NO_SURROUNDINGS, Surroundings
+from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.hand_made import list_holds
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReason, Sample
@@ -166,6 +167,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
             self.samples,
             self.leadership,
             is_densely_sampled=not is_check,
+            # A scan of the default length is read as one picture, and shows each TTL as sampled.
+            as_of=self.ended_at if self.window_s > MINUTE_S else -math.inf,
             has_client_exited=self._is_exit_proven if self.exited_at else None,
         )
 

@@ -80,6 +80,8 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
     """
     has_client_exited: bool = False
     """Whether the lease's process is proven to have exited, with no keepalive since."""
+    as_of: float = -math.inf
+    """The time of a live report or a long scan, whose last sample may be minutes older."""
 
     @property
     def last(self) -> LeaseSample | None:
@@ -205,6 +207,7 @@ def build_trace(
     leadership: Leadership,
     *,
     is_densely_sampled: bool = True,
+    as_of: float = -math.inf,
 ) -> RenewalTrace:
     """
     Return what one lease's samples, given in request order, prove about its renewals.
@@ -221,6 +224,7 @@ def build_trace(
             samples=tuple(samples),
             last_refresh=infer_last_refresh(first),
             is_densely_sampled=is_densely_sampled,
+            as_of=as_of,
         )
     builder = TraceBuilder(leadership, samples)
     return RenewalTrace(
@@ -233,6 +237,7 @@ def build_trace(
         unconfirmed=builder.unconfirmed,
         term_changed=builder.term_changed,
         is_densely_sampled=is_densely_sampled,
+        as_of=as_of,
     )
 
 
@@ -263,6 +268,7 @@ class Traces(Mapping[LeaseId, RenewalTrace]):
         leadership: Leadership,
         *,
         is_densely_sampled: bool = True,
+        as_of: float = -math.inf,
         has_client_exited: Callable[[RenewalTrace], bool] | None = None,
     ) -> None:
         """
@@ -274,7 +280,7 @@ class Traces(Mapping[LeaseId, RenewalTrace]):
         self._samples = samples
         self._has_client_exited = has_client_exited
         self._trace = partial(
-            build_trace, leadership=leadership, is_densely_sampled=is_densely_sampled
+            build_trace, leadership=leadership, is_densely_sampled=is_densely_sampled, as_of=as_of
         )
         self._last: RenewalTrace | None = None
 

@@ -48,7 +48,7 @@ from lockdoctor.core.model.verdict import (
 )
 from lockdoctor.core.report.findings import LockReport, SessionReport
 from lockdoctor.core.report.report import Report
-from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
+from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_past
 from lockdoctor.output.messages.undetermined import REASON_TEXTS
 from lockdoctor.output.ttl_history import ttl_history
 
@@ -203,8 +203,8 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
             but = f", but {explain_blocking(lock)}" if lock.gave_up_count else ""
             return f"within its limit of {duration(reason.limit_s)} until {until}{but}"
         case Renewed():
-            is_remembered = is_keepalive_remembered(lock, report)
-            alive = describe_keepalive(lock, report) if is_remembered else "its lease is kept alive"
+            is_past = is_keepalive_past(lock, report)
+            alive = describe_keepalive(lock, report) if is_past else "its lease is kept alive"
         case ByDesign() | Rewritten():
             alive = "its client is alive: it has just written its key"
         case SlowByDesign():
@@ -219,9 +219,9 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
 
 
 def describe_kept_alive_lease(lock: LockReport, report: Report, *, with_resets: bool = True) -> str:
-    """Say that the lease is kept alive. Add "so it will not expire" if this run saw a keepalive."""
+    """Say that the lease is kept alive. Add "so it will not expire" if that is up to date."""
     text = _describe_keepalives(lock, report) if with_resets else describe_keepalive(lock, report)
-    return text if is_keepalive_remembered(lock, report) else f"{text}, so it will not expire"
+    return text if is_keepalive_past(lock, report) else f"{text}, so it will not expire"
 
 
 def _describe_keepalives(lock: LockReport, report: Report) -> str:
