@@ -81,6 +81,11 @@ class LockRow(Struct, frozen=True, kw_only=True):
     """The lock's full report; None for a folded row."""
 
     @property
+    def locks(self) -> Sequence[LockReport]:
+        """The reports on the row's locks, whether it is folded or not."""
+        return [self.report] if self.report else self.folded
+
+    @property
     def status(self) -> str:
         """The word in the STATUS column."""
         return self.facts.status
@@ -88,7 +93,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
     @property
     def status_text(self) -> str:
         """The STATUS cell, which says why a word such as "blocking" is no finding."""
-        lock = self.report or self.folded[0]
+        lock = self.locks[0]
         if self.is_accepted:
             return f"{self.status} (accepted)"
         is_excused = lock.is_running_job and lock.leak and not lock.verdict.severity

@@ -5,13 +5,14 @@ The list is only for display. It is no evidence, so it changes no status, and is
 """
 
 import enum
+import re
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodePlace
-from lockdoctor.core.evidence.process_data import Wait
+from lockdoctor.core.evidence.process_data import Frame, Wait
 
 MAX_DETAILED_PLACES = 20
 """How many places `show` and --details list, before the helpers."""
@@ -21,6 +22,9 @@ MAX_SCAN_PLACES = 4
 
 MAX_STACK_FRAMES = 4
 """How many calls of a stack are shown."""
+
+DEPENDENCY = re.compile(r"@v\d+\.\d+\.\d|/vendor/[^/]+\.[^/]+/")
+"""A module's version, or a vendored import path. Jenkins builds the user's own code in `shop@2`."""
 
 type FunctionId = tuple[str, str, int]
 """A function's file, name and first line. Methods of different types can share the first two."""
@@ -61,6 +65,8 @@ class ListedPlace(Struct, frozen=True):
     """Whether the fact is a lint finding."""
     is_deferred: bool = False
     """Whether the fact is only that the release always runs, so that a count can replace it."""
+    may_skip: bool = False
+    """Whether the fact is that the release may not happen, although that is no lint finding."""
     function_lines: range = range(0)
     """The lines of its function, with the function literals in it; empty if they are unknown."""
 
@@ -69,12 +75,21 @@ class ListedPlace(Struct, frozen=True):
         return self.role is Role.HELPER
 
     @property
+    def is_telling(self) -> bool:
+        """Whether the fact may explain a leak."""
+        return self.is_finding or self.may_skip or self.role is Role.TRACED
+
+    @property
     def function_id(self) -> FunctionId:
         return self.file, self.function, self.function_lines.start
 
     def is_in_function_of(self, frame: CodePlace) -> bool:
         """Return whether a call on a stack is in the same function, or in a literal in it."""
         return frame.file == self.file and frame.line in self.function_lines
+
+    def has_frame(self, frame: Frame) -> bool:
+        """Return whether a binary's frame is in the same function, whatever its directory."""
+        return frame.file == self.file.rpartition("/")[2] and frame.line in self.function_lines
 
 
 class IdentifierPlaces(Struct, frozen=True):

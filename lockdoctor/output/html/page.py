@@ -63,7 +63,12 @@ from lockdoctor.output.messages.cluster_map import (
     instance_rows,
 )
 from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_headline
-from lockdoctor.output.messages.groups import TEXTS, explain_group, group_locks
+from lockdoctor.output.messages.groups import (
+    TEXTS,
+    explain_group,
+    group_locks,
+    has_several_findings,
+)
 from lockdoctor.output.messages.incident_steps import list_incident_steps
 from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.output.messages.reasons import explain_session, explain_verdict
@@ -260,7 +265,8 @@ def _banners(lines: Iterable[Message]) -> Iterator[Markup]:
 def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Markup]:
     """Yield a card for each finding. Several are grouped as in a terminal, and share steps."""
     blocks = list_blocks(report)
-    shown, groups = blocks[:MAX_FINDINGS], group_locks(report) if report.flagged_locks[1:] else []
+    shown = blocks[:MAX_FINDINGS]
+    groups = group_locks(report) if has_several_findings(report) else []
     if steps := list_incident_steps(groups, report) if groups else []:
         yield from (tag("h2", "Next"), tag("article", step_list(steps, report.user_flags)))
     yield tag("h2", "Findings")

@@ -11,7 +11,7 @@ from lockdoctor.output.html.builder import Markup, badge, join_markup, stable_id
 from lockdoctor.output.messages.all_clear import state_all_clear
 from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import build_headline
-from lockdoctor.output.messages.groups import group_locks, summarize_findings
+from lockdoctor.output.messages.groups import group_locks, has_several_findings, summarize_findings
 from lockdoctor.output.messages.next_warning import (
     format_next_warning,
     is_young_suspect,
@@ -81,7 +81,7 @@ def report_banner(report: Report, status: str) -> Markup:
 
 def _counts(report: Report) -> Iterator[str]:
     """Yield the banner's counts: all locks, then suspect, unclassified and accepted ones."""
-    if report.flagged_locks[1:]:
+    if has_several_findings(report):
         yield f"{summarize_findings(group_locks(report), report)[:-1]}, among"
     yield f"{format_kind_counts(count_kinds(report))}."
     suspects = [lock for lock in report.recognized_groups if is_young_suspect(lock)]

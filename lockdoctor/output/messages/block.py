@@ -23,6 +23,7 @@ from lockdoctor.output.messages.code_lines import (
     code_lines,
     find_code_answer,
     list_lines,
+    state_lines,
 )
 from lockdoctor.output.messages.finding_steps import finding_steps, list_cycle_steps
 from lockdoctor.output.messages.findings import (
@@ -100,10 +101,11 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def code(self) -> list[HolderLine]:
-        """The Code, Stack and Fix lines."""
+        """The State, Code, Stack and Fix lines."""
         if self.finding.is_cycle:
             return merge_lines(((it, it.code) for it in self.members), len(self.members))
-        return code_lines(underlying_leak(self.finding), self.report)
+        finding = underlying_leak(self.finding)
+        return [*state_lines(finding.lock), *code_lines(finding, self.report)]
 
     @cached_property
     def steps(self) -> list[Step]:

@@ -106,9 +106,9 @@ def log_lines(processes: Iterable[LocalProcess]) -> list[HolderLine]:
     return [HolderLine(LOG, format_log(log), is_command=True) for log in logs]
 
 
-def format_log(log: LogLocation, directory: str = "") -> str:
-    """Return a log's path or command, ready to paste, without a directory that is named once."""
-    text = " ".join(quote_word(word.removeprefix(directory)) for word in log.words)
+def format_log(log: LogLocation) -> str:
+    """Return a log's path or command, ready to paste."""
+    text = " ".join(map(quote_word, log.words))
     return f"probably {text}" if log.is_guess else text
 
 

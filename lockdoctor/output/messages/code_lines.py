@@ -1,4 +1,4 @@
-"""The Code, Stack and Fix lines: where a lock or a session may leak, and the fix."""
+"""The State, Code, Stack and Fix lines: what a holder does, where it may leak, and the fix."""
 
 import os
 from collections import Counter
@@ -16,6 +16,7 @@ from lockdoctor.core.evidence.code import (
     StillRunning,
 )
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit, SharedSession
+from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.evidence.processes import (
     MAX_CALL_LENGTH,
     OpenerEnded,
@@ -37,7 +38,7 @@ from lockdoctor.core.report.code_list import (
     StackBasis,
     split_places,
 )
-from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
     HolderLine,
@@ -45,11 +46,12 @@ from lockdoctor.output.messages.clients import (
     list_evidence,
     merge_clients,
 )
-from lockdoctor.output.messages.cycle_stacks import describe_lock_waits
+from lockdoctor.output.messages.cycle_stacks import describe_lock_waits, list_lock_waits
 from lockdoctor.output.messages.findings import underlying_leak
 from lockdoctor.output.messages.holder import list_leaking_pids
+from lockdoctor.output.messages.holder_facts import describe_holder_state, format_stack
 
-CODE, STACK, FIX = "Code", "Stack", "Fix"
+STATE, CODE, STACK, FIX = "State", "Code", "Stack", "Fix"
 
 HANG_CAUTION = "; a hang keeps the lock"
 """Alone, "release is deferred" reads as an all-clear."""
@@ -70,6 +72,15 @@ def may_have_code(report: Report) -> bool:
     return has_input or not types.isdisjoint(report.evidence_types)
 
 
+def state_lines(lock: LockReport | None) -> list[HolderLine]:
+    """Return the line with a holder's fact and stack, if its memory showed any."""
+    state = lock.holder_state if lock else None
+    text = describe_holder_state(state)
+    if state and state.is_probable_leak:
+        text += " The process can no longer call Unlock. A lock for life looks the same."
+    return [HolderLine(STATE, text)] if text else []
+
+
 def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
     """Return a finding's Code, Stack and Fix lines, from --source or else from goroutine dumps."""
     if abandoned := list(_abandoned_lease_lines(finding, report)):
@@ -81,11 +92,15 @@ def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
         listed = replace(listed, remark=answer.describe())
     elif listed.places and (doubt := _doubt(finding, listed)):
         listed = replace(listed, remark=doubt)
-    if finding.verdict.kind is VerdictKind.LOST_LOCK:  # "a hang keeps the lock" would be false
+    state = finding.lock.holder_state if finding.lock else None
+    if finding.verdict.kind is VerdictKind.LOST_LOCK or (state and state.is_probable_leak):
+        # "A hang keeps the lock" would be false.
         listed = listed.with_places(replace(place, is_deferred=False) for place in listed.places)
     is_in_cycle = finding.lock is not None and finding.lock.cycle is not None
     restart = _describe_restart(finding, report) if listed.fix and not is_in_cycle else ""
-    waits = list(describe_lock_waits(finding.lock, listed.places, report)) if finding.lock else []
+    waits = list_lock_waits(finding.lock, listed.places, report) if finding.lock else []
+    if state and state.stack:  # it is the holder's own, whereas a dump's may be any goroutine's
+        listed, waits = replace(listed, stacks=()), []
     if waits:  # a creator that is in Lock would be listed twice
         stacks = (it for it in listed.stacks if it.basis is StackBasis.FUNCTION)
         listed = replace(listed, stacks=tuple(stacks))
@@ -96,7 +111,17 @@ def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
     lines = list_lines(listed, root, restart, is_doubtful=is_doubtful) or list(
         _creator_lines(finding)
     )
-    return [*lines, *(HolderLine(STACK, text) for text in waits)]
+    return [*lines, *(HolderLine(STACK, text) for text in describe_lock_waits(waits))]
+
+
+def find_dump_stack(finding: Finding, report: Report) -> tuple[tuple[Frame, ...], bool]:
+    """Return the best stack that --pprof has for a lock, and whether it is surely the holder's."""
+    listed = find_code_list(finding, report)
+    waits = list_lock_waits(finding.lock, listed.places, report) if finding.lock else []
+    for stack in listed.stacks:
+        if stack.basis is StackBasis.FUNCTION or not waits:
+            return tuple(map(_to_frame, stack.frames)), stack.basis is StackBasis.OWN
+    return ((Frame("Lock", ""), *waits[0].frames) if waits else ()), False
 
 
 def find_code_list(finding: Finding, report: Report) -> CodeList:
@@ -128,7 +153,7 @@ def list_lines(
         is_doubtful: Whether to word the fix as a condition, because the hold may be healthy.
     """
     shown, hidden = split_places(listed.places, MAX_DETAILED_PLACES)
-    places = [replace(place, file=_format_path(place.file, root)) for place in shown]
+    places = [replace(place, file=format_path(place.file, root)) for place in shown]
     for index in [index for index, place in enumerate(places) if place.is_deferred][:1]:
         places[index] = replace(places[index], fact=places[index].fact + HANG_CAUTION)
     remark = listed.remark
@@ -147,7 +172,7 @@ def list_lines(
 def _stack_lines(listed: CodeList) -> Iterator[HolderLine]:
     """Yield a line for each stack, with its wait. The last one has the caution for all."""
     for stack in listed.stacks:
-        rows = [" < ".join(map(_format_frame, stack.frames[:MAX_STACK_FRAMES]))]
+        rows = [format_stack(list(map(_to_frame, stack.frames[:MAX_STACK_FRAMES])))]
         if stack.goroutine_count > 1:
             waited = f", and one has waited for {lower_bound(stack.wait.at_least_s)}"
             here = f"{stack.goroutine_count:,} goroutines are here"
@@ -188,8 +213,9 @@ def count_places(places: Sequence[ListedPlace]) -> str:
     return text
 
 
-def _format_frame(frame: CodePlace) -> str:
-    return replace(frame, file=frame.file.rpartition("/")[2]).describe()
+def _to_frame(place: CodePlace) -> Frame:
+    # A frame's function starts with its package. Without one, `run.func1` would lose `run`.
+    return Frame(f"main.{place.function}", f"{place.file.rpartition('/')[2]}:{place.line}")
 
 
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
@@ -273,7 +299,7 @@ def _describe_restart(finding: Finding, report: Report) -> str:
     return text
 
 
-def _format_path(path: str, root: str) -> str:
+def format_path(path: str, root: str) -> str:
     """Return a path relative to the current directory, or to `root` if that would need `../`."""
     try:
         relative = os.path.relpath(path)

@@ -6,7 +6,6 @@ Beside a leak or a long job, only unrelated requests wait.
 """
 
 from collections.abc import Iterator, Sequence
-from heapq import nlargest
 
 from lockdoctor.core.evidence.process_data import LockWaiters
 from lockdoctor.core.formatting import count, lower_bound
@@ -21,26 +20,31 @@ MAX_WAITING_STACKS = 3
 HOW_TO_READ = "In a deadlock, the code that holds this lock is on such a stack."
 
 
-def describe_lock_waits(
+def list_lock_waits(
     lock: LockReport, places: Sequence[ListedPlace], report: Report
-) -> Iterator[str]:
+) -> list[LockWaiters]:
     """
-    Yield a text for each stack that waits in Lock, the longest wait first.
+    Return the stacks that wait in Lock, the longest wait first.
 
     Args:
         places: The lock's places in --source, if any.
     """
     if lock.verdict.kind not in DEADLOCK_VERDICTS or lock.lock.holder is None:
-        return
+        return []
     lease_id = lock.lock.holder.lease_id
     dumps = [dump.counts for dump in report.processes if lease_id in dump.counts.argument_values]
     if not dumps:
-        return
+        return []
     # Both jobs of a deadlock can run in one process, so narrow its stacks down to this lock's.
     waiting, creator = dumps[-1].in_lock, dumps[-1].opened_by.get(lease_id)
     waiting = [it for it in waiting if _is_under_lock(it, places)] or waiting
     waiting = [it for it in waiting if creator in it.numbers] or waiting
-    shown = nlargest(MAX_WAITING_STACKS, waiting, key=lambda it: it.wait.at_least_s)
+    return sorted(waiting, key=lambda waiters: -waiters.wait.at_least_s)
+
+
+def describe_lock_waits(waiting: Sequence[LockWaiters]) -> Iterator[str]:
+    """Yield a text for each of the first few stacks that wait in Lock."""
+    shown = waiting[:MAX_WAITING_STACKS]
     for waiters in shown:
         remarks = [_describe_wait(waiters)]
         if waiters is shown[-1]:

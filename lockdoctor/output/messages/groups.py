@@ -76,6 +76,14 @@ class Group(NamedTuple):
         return main_verdict(self.locks[0])
 
 
+def has_several_findings(report: Report) -> bool:
+    """Return whether a report takes the grouped form. The findings on one lock count as one."""
+    others = sum(
+        verdict.is_finding for verdict in (*report.group_verdicts, *report.session_verdicts)
+    )
+    return bool(report.flagged_locks) and len(report.flagged_locks) + others > 1
+
+
 def group_locks(report: Report, locks: Sequence[LockReport] | None = None) -> list[Group]:
     """Group some locks with a finding, by default all. The strongest evidence comes first."""
     retrying = {*names for names in report.session_waits.retry_cycles}

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.formatting import format_hold_time, safe, shorten_middle
-from lockdoctor.core.report.code_list import MAX_STACK_FRAMES
+from lockdoctor.core.report.code_list import DEPENDENCY, MAX_STACK_FRAMES
 
 MAX_NAME_WIDTH = 40
 """A function's or file's name comes from the holder's binary, and can have any length."""
@@ -35,11 +35,16 @@ def describe_holder_state(state: HolderState | None, max_frames: int = MAX_STACK
         return ""
     fact, link = _OPENINGS[state.fact]
     text = fact.format(format_hold_time(state.waited_s))
-    if frames := state.stack[:max_frames]:
+    if frames := select_own_frames(state.stack)[:max_frames]:
         text += f"{link} {format_stack(frames)}"
     if state.has_running_children:
         text += ", but goroutines that it started are running"
     return f"{text}." if text else ""
+
+
+def select_own_frames(stack: Sequence[Frame]) -> Sequence[Frame]:
+    """Drop the calls in libraries, such as a database driver, if the program's own remain."""
+    return [frame for frame in stack if not DEPENDENCY.search(frame.directory)] or stack
 
 
 def format_stack(frames: Sequence[Frame]) -> str:

@@ -25,7 +25,7 @@ from lockdoctor.output.messages.finding_steps import (
     trace_sessions,
     unknown_key_step,
 )
-from lockdoctor.output.messages.groups import group_locks
+from lockdoctor.output.messages.groups import group_locks, has_several_findings
 from lockdoctor.output.messages.holder import has_dropped_sessions
 from lockdoctor.output.messages.incident_steps import list_incident_steps
 from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
@@ -49,7 +49,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     Args:
         blocks: The result of `list_blocks`, if the caller has it.
     """
-    if report.flagged_locks[1:]:
+    if has_several_findings(report):
         return list_incident_steps(group_locks(report), report)
     blocks = list_blocks(report) if blocks is None else blocks
     on_keys = [block for block in blocks if block.finding.lock or block.finding.verdict.key]

@@ -64,7 +64,7 @@ class LabeledText(Struct, frozen=True):
             yield Segment.line()
 
 
-def lay_out_places(rows: Sequence[Sequence[str]], console: Console, width: int) -> Iterator[str]:
+def _lay_out_places(rows: Sequence[Sequence[str]], console: Console, width: int) -> Iterator[str]:
     """
     Align rows that end in a FILE:LINE, a function and a fact. Only the fact wraps.
 
@@ -106,7 +106,7 @@ class PlaceList(Struct, frozen=True):
         rows = [("", "", f"{line.subject}:")] if line.subject else []
         rows += map(format_place, shown)
         rows += (("", "", text) for text in (more, line.remark) if text)
-        for text in lay_out_places(rows, console, options.max_width - cell_len(label)):
+        for text in _lay_out_places(rows, console, options.max_width - cell_len(label)):
             yield NoWrapText.assemble((label, self.style), text)
             label = " " * cell_len(label)
 

@@ -20,6 +20,7 @@ from lockdoctor.source.by_lint.session_map import LockLeak, SessionMap
 from lockdoctor.source.by_lint.trace import CodeAnswer
 
 _SINGLETON = "a deliberate singleton looks the same"
+_SKIPPED = frozenset({Handling.NOT_RELEASED, Handling.NOT_DEFERRED, Handling.CALLERS_CONTEXT})
 _OWN_RELEASES = frozenset({Handling.NOT_DEFERRED, Handling.CALLERS_CONTEXT, Handling.DEFERRED})
 
 
@@ -112,6 +113,7 @@ def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
             releases_itself=handling in _OWN_RELEASES,
             is_finding=own_leak is not None,
             is_deferred=own_leak is None and handling is Handling.DEFERRED,
+            may_skip=own_leak is None and bool(fact) and handling in _SKIPPED,
         )
     ]
     if leak is not None and leak.is_in_helper:

@@ -10,6 +10,7 @@ from posixpath import dirname
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodePlace
 from lockdoctor.core.evidence.process_data import Frame
+from lockdoctor.core.report.code_list import DEPENDENCY
 from lockdoctor.lint.findings import Violation
 from lockdoctor.source.by_lint.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
@@ -27,9 +28,6 @@ _TYPE_ARGUMENTS = re.compile(r"\[.*?\](?=\)?[.-]\w|$)")
 
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")
 """Marks code that the compiler names itself, such as the initializer of a package variable."""
-
-_DEPENDENCY = re.compile(r"@v\d+\.\d+\.\d|/vendor/[^/]+\.[^/]+/")
-"""A module's version, or a vendored import path. Jenkins builds the user's own code in `shop@2`."""
 
 NO_LINE = 1
 """The line that Go reports for a goroutine in an empty loop."""
@@ -110,7 +108,7 @@ class Program:
             name = _number_closure(name[max(0, start) :], frame.line, self.files[place.file])
             return CodePlace(place.file, frame.line, name)
         # A package that has nothing to do with locks was not parsed, so only its path can tell.
-        if _DEPENDENCY.search(frame.directory):
+        if DEPENDENCY.search(frame.directory):
             return None
         paths = self._paths_by_name.get(frame.file, ())
         path = next((path for path in paths if _count_common_suffix(dirname(path), frame)), "")

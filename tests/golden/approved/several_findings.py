@@ -61,7 +61,9 @@ def plant(cluster: FakeCluster) -> None:
 _DEFERRED = {"fact": "release is deferred", "is_deferred": True}
 _PLANT_CODE = {
     b"orders": (
-        ListedPlace("intake/tickets.go", 16, "book", "can return at line 31 without Unlock"),
+        ListedPlace(
+            "intake/tickets.go", 16, "book", "can return at line 31 without Unlock", is_finding=True
+        ),
         ListedPlace("intake/amend.go", 21, "amend", **_DEFERRED),
     ),
     b"bins": (ListedPlace("mixer/tasks.go", 20, "perform", "passes the name to with"),),

@@ -8,7 +8,7 @@ from lockdoctor.output.messages.block import (
     unflagged_lines,
     unread_lines,
 )
-from lockdoctor.output.messages.groups import explain_group, group_locks
+from lockdoctor.output.messages.groups import explain_group, group_locks, has_several_findings
 from lockdoctor.output.messages.summary import (
     Message,
     alarm_messages,
@@ -22,7 +22,7 @@ from lockdoctor.output.status import verdict_tone
 def report_messages(report):
     """Yield the labeled paragraphs. With several findings, each group's sentence is one."""
     yield from alarm_messages(report)
-    if is_several := bool(report.flagged_locks[1:]):
+    if is_several := has_several_findings(report):
         for group in group_locks(report):
             verdict = group.verdict
             yield Message(
@@ -36,7 +36,7 @@ def report_messages(report):
 
 def holder_lines(report):
     """Return the Holder and Code lines. With several findings, `show LOCK` prints a lock's own."""
-    locks = report.flagged_locks if report.flagged_locks[1:] else ()
+    locks = report.flagged_locks if has_several_findings(report) else ()
     blocks = (Block.of_lock(lock, report) for lock in locks)
     lines = merge_lines(((it, [*it.holder, *it.code]) for it in blocks), len(locks))
     lines += [line for message in report_messages(report) for line in message.lines]

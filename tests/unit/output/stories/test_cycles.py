@@ -69,7 +69,7 @@ def test_leak_beside_a_job_is_freed_by_the_step_and_the_job_gets_a_time(incident
     screen, shown = incident.run("scan"), unwrapped(incident.run(f"show {JOB}"))
     incident.run(*revoke_steps(screen), typed="leak\nleak\n")
 
-    assert "export: Within the limit so far" in unwrapped(screen)
+    assert re.search(r"export .*\n  Within the limit so far", screen)
     assert re.search(rf"Look again after [^/]*lockdoctor show {JOB}", shown)
     assert "After a deadlock: acquire locks in the same order" in shown
     assert before - keys_of(incident) == {f"{LEAK}/{sessions[LEAK]:x}"}
@@ -94,7 +94,7 @@ def test_lock_that_is_named_like_a_leader_gets_no_step(incident):
     incident.run(*revoke_steps(screen), typed="leak\nleak\n")
 
     assert steps == steps_for(LEAK)
-    assert "shop/leader: Named like a leader" in unwrapped(screen)
+    assert re.search(r"shop/leader .*\n  Named like a leader", screen)
     assert before - keys_of(incident) == {f"{LEAK}/{sessions[LEAK]:x}"}
 
 

@@ -52,7 +52,7 @@ def test_step_for_one_lock_admits_a_deadlock_only_in_a_cycle(incident, replicas,
 def test_wait_in_one_direction_is_no_cycle(incident):
     screen = incident.run("scan /l/")
 
-    assert "l/a and l/job share a session" in screen.replace("/l/", "l/")
+    assert re.search(r"l/a .*\n  .*Its session also holds /?l/job", screen)
     assert "deadlock" not in screen
 
 
@@ -61,7 +61,7 @@ def test_session_that_leads_is_named(incident):
     incident.cluster.put(b"/l/election/%x" % leader, b"billing-1", leader)
     incident.lock("/l/b")
 
-    assert "l/a also leads /l/election" in incident.run("scan /l/")
+    assert re.search(r"l/a .*\n  Its session also leads /l/election", incident.run("scan /l/"))
 
 
 def test_sessions_with_one_lock_each_get_no_remark(incident):
@@ -89,4 +89,4 @@ def test_session_that_waits_behind_a_deadlock_is_named(incident):
     incident.lock("/l/a", incident.lock("/l/c"))
     incident.lock("/l/c")
 
-    assert "l/c: Its session is also waiting for /l/a" in unwrapped(incident.run("scan /l/"))
+    assert re.search(r"l/c .*\n  Its session is also waiting for /l/a", incident.run("scan /l/"))

@@ -287,7 +287,7 @@ def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
 
     screen = incident.run("scan /shop/ --max-hold 5s")
 
-    assert screen.count("share a session") == 1
+    assert screen.count("Its session also holds") == 1
     (step,) = revoke_steps(screen)
     incident.run(f"{step} --yes")
     left = {key.rpartition(b"/")[0] for key in incident.cluster.key_names}

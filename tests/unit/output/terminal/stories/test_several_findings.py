@@ -143,8 +143,8 @@ def test_stuck_hold_is_said_to_wait_and_then_to_have_waited(incident):
 
     step = "lockdoctor revoke --prefix /v/ --max-hold 2m"
     assert revoke_steps(stuck) == revoke_steps(resumed) == [step]
-    assert "v/1: Its session is also waiting for /v/stock" in unwrapped(stuck)
-    assert "v/1: Its session recently waited for another lock." in unwrapped(resumed)
+    assert re.search(r"v/1 .*\n  Its session is also waiting for /v/stock", stuck)
+    assert re.search(r"v/1 .*\n  Its session recently waited for another lock", resumed)
 
 
 def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
@@ -312,11 +312,11 @@ def with_leads(report, line_of):
     [
         (lambda _: 70, [70]),
         (lambda index: 70 if index == 15 else None, [70]),
-        (lambda index: 70 + index % 3, [70, 71, 72]),
+        (lambda index: 70 + index % 3, [70, 71, 72, 72, 70, 71]),  # the folded row has all
     ],
     ids=["shared", "only the last lock's", "three lines"],
 )
-def test_source_describes_each_line_once_among_sixteen_findings(line_of, lines, is_in_family):
+def test_rows_with_one_place_share_its_line_among_sixteen_findings(line_of, lines, is_in_family):
     shapes = [(SUSPECT, int(index < 4), is_in_family) for index in range(16)]
 
     screen = screen_of(with_leads(crowded_report(shapes), line_of))

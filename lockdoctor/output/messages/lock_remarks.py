@@ -1,4 +1,4 @@
-"""The remarks under a group's rows: the facts that no column shows, but that change what to do."""
+"""The remarks under a lock's row: the facts that no column shows, but that change what to do."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -20,7 +20,7 @@ from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import name_some, underlying_leak
 from lockdoctor.output.messages.groups import TEXTS, Group, explain_own_hold
 from lockdoctor.output.messages.situations import Situation
-from lockdoctor.output.rows import last_segments
+from lockdoctor.output.rows import LockRow, last_segments
 
 _SAID_ELSEWHERE = frozenset(
     {
@@ -59,28 +59,25 @@ class Remarks(Struct, frozen=True, dict=True):
                 by_session[key.lease_id].append(lock)
         return by_session
 
-    def describe(self, group: Group, shown: Sequence[LockReport]) -> Iterator[str]:
-        """Yield a group's remarks. Those on single locks are only for the ones that are `shown`."""
-        yield from self._describe_cycles(group)
-        by_text: dict[str, list[bytes]] = defaultdict(list)
-        for lock in shown:
-            block = Block.of_lock(lock, self.report)
-            yield from (line.text for line in block.also)
-            for text in self._list_facts(block, lock, group):
-                by_text[text].append(lock.lock.name)
-        yield from (f"{self._name(*names)}: {text}" for text, names in by_text.items())
-        yield from self._describe_sessions(group)
+    @cached_property
+    def _retry_cycles(self) -> dict[bytes, Sequence[bytes]]:
+        return {name: cycle for cycle in self.report.session_waits.retry_cycles for name in cycle}
 
-    def _describe_cycles(self, group: Group) -> Iterator[str]:
-        """Name the locks of each cycle, unless the group is exactly that cycle."""
-        names = {lock.lock.name for lock in group.locks}
-        cycles = {it.cycle.first_lock: list(it.cycle.locks) for it in group.locks if it.cycle}
-        retries = (
-            self.report.session_waits.retry_cycles if group.situation is Situation.RETRIES else ()
-        )
-        for cycle in (*cycles.values(), *retries):
-            if names.intersection(cycle) and names != set(cycle):
+    def describe(self, row: LockRow, group: Group) -> Iterator[str]:
+        """Yield a row's remarks. A folded row gets only those that name their locks."""
+        for lock in row.locks:
+            # Name the locks of a cycle, unless the group is exactly that cycle.
+            cycle = list(lock.cycle.locks) if lock.cycle else []
+            if group.situation is Situation.RETRIES:
+                cycle = list(self._retry_cycles[lock.lock.name])
+            if cycle and not _is_whole_group(cycle, group):
                 yield f"{self._name(*cycle)} form a cycle."
+        if row.report:
+            block = Block.of_lock(row.report, self.report)
+            yield from (line.text for line in block.also)
+            yield from self._list_facts(block, row.report, group)
+        for lock in row.locks:
+            yield from self._describe_session(lock, is_folded=row.report is None)
 
     def _list_facts(self, block: Block, lock: LockReport, group: Group) -> Iterator[str]:
         if group.situation not in TEXTS:  # its sentence has the caveats
@@ -100,16 +97,18 @@ class Remarks(Struct, frozen=True, dict=True):
             omitted.update(wording.describe_waits(lock))
         yield from (text for text in wording.list_caveats(verdict, lock) if text not in omitted)
 
-    def _describe_sessions(self, group: Group) -> Iterator[str]:
-        """Say what else each session has, under the group of its worst lock."""
-        for lock in group.locks:
-            work = self._by_session.get(lock.lock.holder.lease_id, ()) if lock.lock.holder else ()
-            if len(work) < 2 or work[0] is not lock:  # noqa: PLR2004 - nothing else, or said above
-                continue
-            leads = [it.lock.name for it in work if it.lock.kind is Kind.ELECTION]
-            holds = [it.lock.name for it in work if it.lock.kind is not Kind.ELECTION]
-            also = f"also leads {self._name(*leads)}" if leads else ""
-            if holds[1:]:
-                yield f"{self._name(*holds)} share a session{f', which {also}' if also else ''}."
-            elif holds:
-                yield f"The session of {self._name(*holds)} {also}."
+    def _describe_session(self, lock: LockReport, *, is_folded: bool) -> Iterator[str]:
+        """Say what else a session has, under the row of its worst lock."""
+        work = self._by_session.get(lock.lock.holder.lease_id, ()) if lock.lock.holder else ()
+        if len(work) < 2 or work[0].lock.id != lock.lock.id:  # noqa: PLR2004
+            return
+        leads = [other.lock.name for other in work[1:] if other.lock.kind is Kind.ELECTION]
+        holds = [other.lock.name for other in work[1:] if other.lock.kind is not Kind.ELECTION]
+        also = [f"holds {self._name(*holds)}"] if holds else []
+        also += [f"leads {self._name(*leads)}"] if leads else []
+        subject = f"The session of {self._name(lock.lock.name)}" if is_folded else "Its session"
+        yield f"{subject} also {' and '.join(also)}."
+
+
+def _is_whole_group(names: Sequence[bytes], group: Group) -> bool:
+    return len(names) == len(group.locks) and {*names} == {lock.lock.name for lock in group.locks}

@@ -1,0 +1,197 @@
+"""
+The lines under the rows of a report with several findings: what is known about each lock.
+
+A note has its holder's fact, then its stack or else its places in the source, then any remarks. To
+fit its share of the lines, it leaves out details before it leaves out the name of a function.
+"""
+
+import textwrap
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from enum import Enum, auto
+from itertools import groupby, islice, zip_longest
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.holder_state import HolderState
+from lockdoctor.core.evidence.process_data import Frame
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.report.code_list import MAX_SCAN_PLACES, MAX_STACK_FRAMES, ListedPlace, Role
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.code_lines import (
+    CODE,
+    find_code_list,
+    find_dump_stack,
+    format_path,
+    may_have_code,
+)
+from lockdoctor.output.messages.holder_facts import (
+    describe_holder_state,
+    format_stack,
+    select_own_frames,
+)
+from lockdoctor.output.rows import MAX_ROWS
+
+NOTE_WIDTH = 98
+"""A line at 100 columns. A narrower terminal wraps it, so that it shows the same facts."""
+
+_VERBS = {Role.MENTION: "Mentioned in", Role.OTHER_BACK_END: "Mentioned in", Role.HELPER: "Via"}
+
+
+class _Detail(Enum):
+    """A part of a note that can be counted."""
+
+    FRAME = auto()
+    NAME = auto()
+    LOCATION = auto()
+    FACT = auto()
+    REMARK = auto()
+
+
+_PRIORITIES = (
+    *[_Detail.NAME] * (MAX_SCAN_PLACES - 1),
+    *(_Detail.FRAME, _Detail.LOCATION, _Detail.FACT),
+    *[_Detail.REMARK] * MAX_ROWS,
+    *[_Detail.FRAME] * (MAX_STACK_FRAMES - 2),
+    *(_Detail.LOCATION, _Detail.FACT) * (MAX_SCAN_PLACES - 1),
+)
+"""The order in which a note grows from one frame and one function's name."""
+
+
+class RowNote(NamedTuple):
+    """What is known about the locks of one row. Adjacent rows share an equal note."""
+
+    state: HolderState | None = None
+    dump_stack: tuple[Frame, ...] = ()
+    """A stack from --pprof that fits the lock, but may be other work of its process."""
+    places: tuple[ListedPlace, ...] = ()
+    remarks: tuple[str, ...] = ()
+    verb: str = "Acquired in"
+
+    def describe(self, max_lines: int | None = None) -> str:
+        """Return as much of the note as fits in some lines, by default all of it."""
+        shown = Counter([_Detail.FRAME, _Detail.NAME])
+        if max_lines is None:
+            return self._join(shown + Counter(_PRIORITIES))
+        for detail in _PRIORITIES:
+            if len(_wrap(self._join(more := shown + Counter([detail])))) <= max_lines:
+                shown = more
+        return " ".join(_wrap(self._join(shown), max_lines)) if max_lines else ""
+
+    def _join(self, shown: Counter[_Detail]) -> str:
+        sentences = [describe_holder_state(self.state, shown[_Detail.FRAME])]
+        if frames := self.dump_stack[: shown[_Detail.FRAME]]:
+            sentences.append(f"Its process is in {format_stack(frames)}, maybe for other work.")
+        sentences += [*self._describe_places(shown), *self.remarks[: shown[_Detail.REMARK]]]
+        return " ".join(filter(None, sentences))
+
+    def _describe_places(self, shown: Counter[_Detail]) -> Iterator[str]:
+        """Give a place with a telling fact its own sentence, and name the others together."""
+        phrases = []
+        for rank, place in enumerate(self.places[: shown[_Detail.NAME]]):
+            location, name = safe(f"{place.file}:{place.line}"), safe(place.function)
+            is_located = rank < shown[_Detail.LOCATION]
+            name = f"{name} ({location})" if name and is_located else name or location
+            if place.is_telling and is_located and rank < shown[_Detail.FACT]:
+                phrases.append(("", f"{name}{':' if place.may_skip else ''} {safe(place.fact)}."))
+            else:
+                phrases.append((_VERBS.get(place.role, self.verb), name))
+        for index, (verb, pairs) in enumerate(groupby(phrases, key=lambda pair: pair[0])):
+            *others, last = texts = [text for _, text in pairs]
+            opening = "Or in" if index and verb == self.verb else verb
+            names = f"{', '.join(others)} or {last}" if others else last
+            yield from [f"{opening} {names}."] if verb else texts
+
+
+def _wrap(text: str, max_lines: int | None = None) -> list[str]:
+    return textwrap.wrap(
+        text,
+        NOTE_WIDTH,
+        max_lines=max_lines,
+        placeholder=" …",
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def fit_notes(notes: Sequence[RowNote]) -> list[str]:
+    """Word some notes in MAX_ROWS lines. Each gets one line before any gets a second."""
+    claims = sorted(
+        (line, index)
+        for index, note in enumerate(notes)
+        for line in range(len(_wrap(note.describe())))
+    )
+    granted = Counter(index for _, index in claims[:MAX_ROWS])
+    return [note.describe(granted[index]) for index, note in enumerate(notes)]
+
+
+def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: Report) -> RowNote:
+    """Return the note of a row. For several locks, it has only a state that all of them share."""
+    note = RowNote(remarks=tuple(islice(dict.fromkeys(remarks), MAX_ROWS)))
+    if not may_have_code(report):
+        return note
+    state = _find_common_state([lock.holder_state for lock in locks])
+    is_leak = state is not None and state.is_probable_leak
+    findings = [Finding(lock.leak or lock.verdict, lock) for lock in locks]
+    lists = dict.fromkeys(find_code_list(finding, report).places for finding in findings)
+    # Each lock's best place comes before any lock's second.
+    places = [place for rank in zip_longest(*lists) for place in rank if place]
+    if state and state.stack:
+        # A deep stack is cut before it reaches the function that acquired the lock.
+        hidden = select_own_frames(state.stack)[MAX_STACK_FRAMES:]
+        places = [place for place in places if any(map(place.has_frame, hidden))][:1]
+    elif is_leak:  # only a hang would make these keep the lock, and the drop rules that out
+        places = [place for place in places if not place.is_deferred] or places
+    elif len(locks) == 1:
+        frames, is_own = find_dump_stack(findings[0], report)
+        if is_own:
+            state = replace(state or HolderState(), stack=frames)
+        else:
+            note = note._replace(dump_stack=frames)
+    if not (places or (state and state.stack)):
+        note = note._replace(remarks=(*_list_sentences(findings[0], report), *note.remarks))
+    return note._replace(state=state, places=_select_places(places, report))
+
+
+def _find_common_state(states: Sequence[HolderState | None]) -> HolderState | None:
+    """Return the state with the shortest wait, if the states differ in nothing else."""
+    known = list(filter(None, states))
+    if len(known) < len(states) or len({replace(state, waited_s=0.0) for state in known}) > 1:
+        return None
+    return min(known, key=lambda state: state.waited_s)
+
+
+def _select_places(places: Iterable[ListedPlace], report: Report) -> tuple[ListedPlace, ...]:
+    """Return the first few places, one for each function, with their paths for display."""
+    first: dict[tuple[str, str | int], ListedPlace] = {}
+    for place in places:
+        first.setdefault((place.file, place.function or place.line), place)
+    best = islice(first.values(), MAX_SCAN_PLACES)
+    return tuple(replace(place, file=format_path(place.file, report.source_root)) for place in best)
+
+
+def _list_sentences(finding: Finding, report: Report) -> list[str]:
+    """Return what a finding's Code lines say without a place, such as that none was found."""
+    lines = Block(finding, report).code
+    texts = (line.text for line in lines if line.label == CODE and not line.places)
+    return [text[0].upper() + text[1:] for text in texts]
+
+
+def build_session_note(report: Report) -> RowNote:
+    """Return the places that leak sessions. A fix says more than the fault that it fixes."""
+    code = report.session_code
+    fix = f"needs a fix: {code.fix.partition('. ')[0].removesuffix('.')}"
+    places = (
+        replace(place, fact=fix, is_finding=True)
+        if code.fix and place.function == code.fixed_function
+        else place
+        for place in code.places
+    )
+    leaks = (finding for finding in report.located_findings if finding.lock is None)
+    sentences = (text for leak in leaks for text in _list_sentences(leak, report))
+    return RowNote(
+        places=_select_places(places, report), remarks=tuple(sentences), verb="Created in"
+    )
