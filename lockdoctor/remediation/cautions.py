@@ -6,14 +6,16 @@ true of every client, and the manual says what particular ones do.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.holds import LimitSource
-from lockdoctor.core.evidence.processes import describe_dropped
 from lockdoctor.core.formatting import brief_name, count, display_name, duration
 from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.report.code_list import MAX_STACK_FRAMES
 from lockdoctor.core.write_policy.facts import Role
 from lockdoctor.core.write_policy.reasons import NotOverLimit
+from lockdoctor.output.messages.holder_facts import describe_holder_state
 from lockdoctor.output.status import LEAKED
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import ApprovedHold, Doubt, RevokePlan, Target
@@ -28,11 +30,11 @@ STOPS_HALFWAY = (
     " that has written nothing or is retried. Fewer keys does not mean safer."
 )
 LOOKS_DROPPED = (
-    "A job that releases by the lease's ID or context, or locks for life, looks the same."
+    "A dropped lock cannot be unlocked, but may be held for life or until a context ends."
 )
 RESTART = "If the process opens no new one, restart it and lose its other work."
 MAY_NEED_SESSION = "If the process needs it for other locks, use --how release."
-FOR_DEADLOCK = "Try the cycle's other locks, or restart a holder and lose its work."
+FOR_DEADLOCK = "Try the other locks, or restart a holder and lose its work."
 SAID_ONCE = frozenset({STOPS_HALFWAY, LOOKS_DROPPED, RESTART, MAY_NEED_SESSION, FOR_DEADLOCK})
 """Shown only once in a dialog. Without TWO_HOLDERS, "deletes only its key" would sound harmless."""
 
@@ -64,13 +66,45 @@ _USE_DOUBTS = {
 
 def list_holders(targets: Sequence[Target], *, is_alone: bool = True) -> Iterator[str]:
     """Name each known process once, with its logs. With `is_alone`, no other target is shown."""
-    by_process = defaultdict(list)
+    by_holder = defaultdict(list)
     for target in targets:
-        if target.process:
-            by_process[target.process].append(target)
-    for process, own in by_process.items():
-        yield f"Holder: {process}" if is_alone else f"Holder of {name_targets(own)}: {process}"
-        yield from (f"Log: {log}" for log in own[0].logs)
+        if holder := describe_holder(target):
+            by_holder[holder].append(target)
+    for holder, own in by_holder.items():
+        yield f"Holder: {holder}" if is_alone else f"Holder of {name_targets(own)}: {holder}"
+        yield from list_logs(own[0])
+
+
+def describe_holder(target: Target) -> str:
+    """Name a target's process, and any that only have its lease's ID; "" if none is known."""
+    names = format_names(target.candidates, MAX_PARTNERS)
+    candidates = f"perhaps {names}, which may only be waiting" if names else ""
+    return "; ".join(filter(None, (target.process, candidates)))
+
+
+def list_logs(target: Target) -> list[str]:
+    return [f"Log: {log}" for log in target.logs]
+
+
+def list_facts(
+    targets: Sequence[Target], *, is_alone: bool = True, max_frames: int = MAX_STACK_FRAMES
+) -> Iterator[str]:
+    """Yield what the goroutines of each holder are doing, in the words of the scan."""
+    holds = [hold for target in targets for hold in target.approved_holds]
+    facts = ((hold, describe_holder_state(hold.holder_state, max_frames)) for hold in holds)
+    return _name_locks(facts, needs_names=not is_alone or len(holds) > 1)
+
+
+def _name_locks(
+    sentences: Iterable[tuple[ApprovedHold, str]], *, needs_names: bool
+) -> Iterator[str]:
+    """Yield each sentence once, after the names of the locks that it is about."""
+    names = defaultdict(list)
+    for hold, sentence in sentences:
+        if sentence:
+            names[sentence].append(display_name(hold.lock.name))
+    for sentence, own in names.items():
+        yield f"{format_names(own)}: {sentence}" if needs_names else sentence
 
 
 def describe_key(key: bytes, role: Role) -> str:
@@ -94,7 +128,8 @@ def format_names(names: Sequence[str], limit: int = MAX_NAMES) -> str:
 def list_healthy_uses(targets: Sequence[Target]) -> Iterator[str]:
     """Yield what most suspects have in common, which a plan says once, before any question."""
     holds = [hold for target in targets for hold in target.approved_holds]
-    doubts = {doubt for hold in holds for doubt in hold.doubts}
+    # A fact's own caution is more exact.
+    doubts = {doubt for hold in holds if not _find_caution(hold) for doubt in hold.doubts}
     if uses := [text for doubt, text in _HEALTHY_USES.items() if doubt in doubts]:
         text = f"{'A holder' if holds[1:] else 'It'} may be {' or '.join(uses)}."
         check = " Check the holder's log for progress, though a job can be quiet."
@@ -105,31 +140,42 @@ def list_doubts(
     targets: Sequence[Target], *, is_alone: bool = True, has_room: bool = True
 ) -> Iterator[str]:
     """
-    Yield what sets each hold apart: one doubt about its kind, one about its use, and its process.
+    Yield the caution for each holder's fact, and one doubt each about a hold's kind and use.
 
-    Each sentence comes once, after the names of its locks unless only one lock is on the screen.
+    Each doubt comes once, after the names of its locks unless only one lock is on the screen.
 
     Args:
-        has_room: False beside a choice of writes, which leaves room only for the process.
+        has_room: False beside a choice of writes, which has cautions of its own. That of a dropped
+            lock stays, since a healthy leader drops its Session too.
     """
     holds = [(hold, target) for target in targets for hold in target.approved_holds]
-    names = defaultdict(list)
+    sentences = []
     for hold, target in holds:
         doubts = next(_list_kind_doubts(hold), ""), next(_list_use_doubts(hold, target), "")
-        for sentence in filter(None, (*(doubts if has_room else ()), *_list_process_facts(target))):
-            names[sentence].append(display_name(hold.lock.name))
-    for sentence, own in names.items():
-        yield sentence if is_alone and not holds[1:] else f"{format_names(own)}: {sentence}"
-    if any(target.is_dropped and target.frees_lock for target in targets):
-        yield LOOKS_DROPPED
+        own = (*(doubts if has_room else ()), _describe_own_waiters(target))
+        sentences += [(hold, sentence) for sentence in own]
+    cautions = dict.fromkeys(_find_caution(hold) for hold, _ in holds)
+    yield from (text for text in cautions if text == LOOKS_DROPPED or (text and has_room))
+    yield from _name_locks(sentences, needs_names=not is_alone or len(holds) > 1)
 
 
-def _list_process_facts(target: Target) -> Iterator[str]:
-    if target.is_dropped and target.frees_lock:
-        yield f"Its holder {describe_dropped(holds_lock=True)}"
-    if target.own_waiters:
-        waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
-        yield f"Its holder also has the next {waiters}, so it gets the lock again."
+def _find_caution(hold: ApprovedHold) -> str:
+    """Return what else a holder's fact can mean; "" if it points to no diagnosis."""
+    state = hold.holder_state
+    if state is None:
+        return ""
+    if state.is_probable_leak:
+        return LOOKS_DROPPED
+    if state.is_possible_hang:
+        return "A slow job looks the same as a hang."
+    return "A healthy job runs, but so does a retry loop." if state.fact is HolderFact.RAN else ""
+
+
+def _describe_own_waiters(target: Target) -> str:
+    if not target.own_waiters:
+        return ""
+    waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
+    return f"Its holder also has the next {waiters}, so it gets the lock again."
 
 
 def _list_kind_doubts(hold: ApprovedHold) -> Iterator[str]:

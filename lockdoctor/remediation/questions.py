@@ -7,7 +7,7 @@ says how its write can do harm. Other cautions that apply to several appear only
 
 import textwrap
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -22,6 +22,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.report.code_list import MAX_STACK_FRAMES
 from lockdoctor.core.write_policy.facts import Role
 from lockdoctor.core.write_policy.reasons import CycleNeedsHow, NeedsHow
 from lockdoctor.output.terminal.table import list_shared_directories
@@ -33,17 +34,24 @@ from lockdoctor.remediation.cautions import (
     SAID_ONCE,
     STOPS_HALFWAY,
     describe_cycle,
+    describe_holder,
     describe_key,
     format_names,
     list_doubts,
     list_effects,
-    list_holders,
+    list_facts,
+    list_logs,
 )
 from lockdoctor.remediation.cycle_table import describe_sides, format_sides
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import CycleSide, RevokePlan, Target
 from lockdoctor.runtime.terminal import terminal_width
+
+MAX_LINES, COLUMNS = 6, 100
+
+CHOICE_LINES = 2
+"""What a choice of writes takes, besides its lists."""
 
 MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
@@ -139,11 +147,15 @@ class Dialog:
             return Question(_end(lines, "the lease ID to confirm"), hex_id(first.lease_id), short)
         return Question(_end(lines, "the lock name to confirm"), lock, short)
 
-    def _say(self, *sentences: str, label: str = "") -> list[str]:
-        """Return a paragraph without the cautions that were already shown; [] if none is left."""
+    def _keep_new(self, *sentences: str) -> str:
+        """Join some sentences, without the cautions that were already shown."""
         new = [sentence for sentence in sentences if sentence and sentence not in self._said]
         self._said |= SAID_ONCE.intersection(new)
-        return [_wrap(" ".join(new), label)] if new else []
+        return " ".join(new)
+
+    def _say(self, *sentences: str, label: str = "") -> list[str]:
+        """Return a paragraph of the sentences that are new; [] if none is."""
+        return [_wrap(text, label)] if (text := self._keep_new(*sentences)) else []
 
     def _introduce_cycle(self, target: Target) -> Iterator[str]:
         """Yield every side of a target's cycle, unless the previous question has shown them."""
@@ -162,17 +174,21 @@ class Dialog:
         if not any(target.approved_holds for target in targets):
             yield from self._say(heading, *effects)
             if first.is_dropped:
-                yield _wrap(
-                    "A worker that keeps only its lease's ID looks the same, and would fail."
-                )
-                yield from (f"Log: {log}" for log in first.logs)
+                yield _wrap("A worker that has its ID only as text looks the same, and would fail.")
+                yield from list_logs(first)
             return
         yield _wrap(heading)
-        # The plan describes several targets, and a cycle's table names the holder.
-        if not targets[1:]:
-            yield from () if first.sides else list_holders(targets)
-            yield from self._say(*list_doubts(targets, has_room=not first.question))
-        yield from self._say(*effects)
+        if len(targets) > 1:  # the plan has described them
+            yield from self._say(*effects)
+            return
+        cautions = self._keep_new(*list_doubts(targets, has_room=not first.question), *effects)
+        # A cycle's table has the holder and its log.
+        holder, logs = ("", []) if first.sides else (describe_holder(first), list_logs(first))
+        used = _count_lines(heading) + _count_lines(cautions)
+        room = MAX_LINES - used - (CHOICE_LINES if first.question else 0)
+        yield from map(_wrap, _describe_activity(first, holder, room))
+        yield from logs
+        yield from [_wrap(cautions)] if cautions else ()
 
     def _describe_choices(self, target: Target, question: NeedsHow) -> Iterator[str]:
         """Yield each write that a person may choose, with what goes wrong if it is wrong."""
@@ -206,10 +222,29 @@ def _end(lines: Sequence[str], typed: str) -> str:
     return "\n".join((*lines, f"Press Enter to skip, or type {typed}: "))
 
 
-def _wrap(text: str, label: str = "") -> str:
+def _describe_activity(target: Target, holder: str, max_lines: int) -> Iterable[str]:
+    """Return the holder and what it is doing, with as many calls of its stack as fit."""
+    label = [f"Holder: {holder}"] if holder else []
+    if len(target.approved_holds) > 1:
+        return [*label, *list_facts([target])]
+    for max_frames in range(MAX_STACK_FRAMES, -1, -1):
+        text = ". ".join((*label, *list_facts([target], max_frames=max_frames)))
+        # The innermost call is worth a longer question, but its callers leave a line for the log.
+        reserved = 1 if target.logs and max_frames > 1 else 0
+        if _count_lines(text) + reserved <= max_lines:
+            break
+    return [text] if text else []
+
+
+def _count_lines(text: str) -> int:
+    """Count a paragraph's lines at a fixed width, so that every terminal shows the same facts."""
+    return len(_wrap(text, width=COLUMNS).splitlines())
+
+
+def _wrap(text: str, label: str = "", width: int | None = None) -> str:
     return textwrap.fill(
         text,
-        terminal_width(),
+        width or terminal_width(),
         initial_indent=label,
         subsequent_indent=" " * len(label),
         break_long_words=False,
@@ -249,8 +284,8 @@ def _build_keyless_heading(
 ) -> str:
     first, process = targets[0], targets[0].process
     if first.is_dropped:
-        which, them = (f"{len(targets):,} sessions", "them") if targets[1:] else ("session", "it")
-        return f"Revoke the {which} that {process} has dropped? It cannot call Close on {them}."
+        which, ids = (f"{len(targets):,} sessions", "IDs") if targets[1:] else ("session", "ID")
+        return f"Revoke the {which} that {process} has dropped? It no longer has the lease {ids}."
     if not targets[1:]:
         whose = f", which {process} keeps alive" if process else ""
         return f"Revoke {format_target_name(first)} ({statuses}){whose}?"

@@ -51,6 +51,7 @@ from lockdoctor.remediation.cautions import (
     format_names,
     list_doubts,
     list_effects,
+    list_facts,
     list_healthy_uses,
     list_holders,
     name_session,
@@ -140,7 +141,10 @@ def render_revoke_plan(
             *(part for target in targets for part in _render_other_keys(target, unasked)),
             *_render_kept_keys(targets),
         ],
-        [Text(doubt, style="yellow") for doubt in doubts],
+        [
+            *map(Text, list_facts(unasked, is_alone=is_alone)),
+            *(Text(doubt, style="yellow") for doubt in doubts),
+        ],
         [Text(f"{format_target_name(it)}: {describe_cycle(it)}") for it in unasked if it.cycle],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
         [Text(and_more(len(plan.refused) - MAX_REFUSALS, "more refusal", JSON_HINT))]

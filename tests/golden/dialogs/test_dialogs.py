@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.core.evidence.process_data import LogLocation, SessionState
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.process_data import Frame, LogLocation, SessionState
 from tests.simulation.obedient.terminal import run_command
 from tests.support.approval import Approval
 from tests.support.commands.incident import open_incident
@@ -13,6 +14,13 @@ from tests.support.fakes.host import FakeHost
 DROPPED, KEPT = SessionState.DROPPED, SessionState.KEPT
 MIXER, INTAKE = 451, 376
 BY_PREFIX = "revoke -p /plant/ --local"
+STACK = Frame("main.send", "probe.go:45"), Frame("plant/ovens.(*Oven).preheat", "ovens.go:57")
+STATES = {
+    "/plant/bins/4": HolderState(fact=HolderFact.WAITS_FOR_LOCK, stack=STACK[1:]),
+    "/plant/bins/8": HolderState(fact=HolderFact.MUTEX_DROPPED),
+    "/plant/ovens/2": HolderState(fact=HolderFact.WAITING, waited_s=840.0, stack=STACK),
+    "/plant/ovens/3": HolderState(fact=HolderFact.RAN, stack=STACK),
+}
 
 
 def start_plant(incident, host):
@@ -33,6 +41,8 @@ def start_plant(incident, host):
     host.keep_alive(INTAKE, [cluster.session(15) for _ in range(3)])
     for pid, name in ((MIXER, "mixer-3"), (INTAKE, "intake-1")):
         host.add_log(pid, LogLocation((f"/var/log/plant/{name}.log",)))
+    for name, state in STATES.items():
+        host.set_holder_state(name, state)
     incident.run("scan /plant/ --window 35s")
 
 

@@ -101,7 +101,7 @@ def test_printed_step_ends_the_lease_after_a_compaction(incident, host, search, 
     screen = unwrapped(incident.run(step, "\n".join(answers) + "\n"))
 
     assert (incident.status, incident.cluster.lease_ids) == (0, set())
-    assert (screen.count(FACT), screen.count(LOOKS_DROPPED)) == (len(answers), 1)
+    assert (screen.count("Session dropped."), screen.count(LOOKS_DROPPED)) == (len(answers), 1)
 
 
 def test_question_about_a_dropped_lock_has_at_most_six_lines(incident, host, monkeypatch):
@@ -112,7 +112,7 @@ def test_question_about_a_dropped_lock_has_at_most_six_lines(incident, host, mon
 
     question = screen.partition("Press Enter")[0].rpartition("Revoke /l/job")[2]
     assert f"Holder: app{PID} (pid {PID})" in question
-    assert f"{FACT} {LOOKS_DROPPED}" in unwrapped(question)
+    assert f"Session dropped. {LOOKS_DROPPED}" in unwrapped(question)
     assert len(question.splitlines()) <= 6
 
 
@@ -168,7 +168,8 @@ def test_plan_without_a_terminal_does_not_promise_the_same_write_with_yes(incide
 
     screen = unwrapped(incident.run("revoke -p /l/ --local --max-hold 3s"))
 
-    assert (FACT in screen, LOOKS_DROPPED in screen, "--yes" in screen) == (True, True, False)
+    assert "Session dropped." in screen
+    assert (LOOKS_DROPPED in screen, "--yes" in screen) == (True, False)
 
 
 @pytest.mark.parametrize(("flags", "typed"), [("", "/l/job\n"), ("--yes", None)])

@@ -1,0 +1,86 @@
+"""What `revoke` says about a lock's holder: its process, its log, and what it is doing."""
+
+import json
+import socket
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.process_data import Frame, LogLocation, SeenReplies
+from lockdoctor.output.messages.holder_facts import describe_holder_state
+from tests.support.commands.incident import unwrapped
+from tests.support.fakes.host import FakeHost
+
+PID, LOG = 7, "/var/log/packer.log"
+STACK = Frame("main.send", "probe.go:45"), Frame("main.preheat", "ovens.go:57")
+HUNG = HolderState(fact=HolderFact.WAITING, waited_s=840.0, stack=STACK)
+
+
+@pytest.fixture
+def host(monkeypatch):
+    return FakeHost(monkeypatch)
+
+
+def start_holder(incident, host):
+    lease = incident.lock("/l/a")
+    host.keep_alive(PID, [lease])
+    host.add_log(PID, LogLocation((LOG,)))
+    return lease
+
+
+def start_python_holder(incident, host):
+    lease = start_holder(incident, host)
+    host.change(PID, program="python3", is_go=False, leases=frozenset())
+    return lease
+
+
+@pytest.mark.parametrize("command", ["revoke /l/a", "revoke -p /l/", "revoke -p /l/ --dry-run"])
+def test_fact_and_stack_appear_once_with_their_caution(incident, host, command):
+    start_holder(incident, host)
+    host.set_holder_state("/l/a", HUNG)
+
+    screen = unwrapped(incident.run(f"{command} --local", "\n"))
+
+    assert screen.count(describe_holder_state(HUNG)) == screen.count("slow job") == 1
+    assert "long job" not in screen
+
+
+def test_saved_plan_has_neither_the_fact_nor_the_stack(incident, host):
+    start_holder(incident, host)
+    targets = []
+    for state in (None, HUNG):
+        host.set_holder_state("/l/a", state)
+        incident.run("revoke -p /l/ --local --max-hold 1s --no-history --plan plan.json")
+        (target,) = json.loads(Path("plan.json").read_text())["targets"]
+        targets.append(target | {"held_at_least_s": None, "evidence": len(target["evidence"])})
+
+    assert targets[0] == targets[1]
+
+
+@pytest.mark.parametrize("is_same_host", [True, False])
+def test_holder_that_only_the_scan_identified_gets_its_log(
+    incident, host, monkeypatch, is_same_host
+):
+    lease = start_python_holder(incident, host)
+    host.change(PID, replies=SeenReplies(new=frozenset({lease})))
+    incident.run("scan /l/ --local")
+    host.change(PID, replies=SeenReplies())
+    if not is_same_host:  # where another process can have the same name and PID
+        monkeypatch.setattr(socket, "gethostname", lambda: "another-host")
+
+    screen = incident.run("revoke -p /l/ --local", "\n")
+
+    assert f"Holder: python3 (pid {PID})" in screen
+    assert (f"Log: {LOG}" in screen) is is_same_host
+
+
+@pytest.mark.parametrize("has_id", [True, False])
+def test_candidate_gets_its_log_and_is_not_called_the_holder(incident, host, has_id):
+    lease = start_python_holder(incident, host)
+    host.change(PID, int_leases=frozenset({lease} if has_id else ()))
+
+    screen = incident.run("revoke -p /l/ --local", "\n")
+
+    expected = f"Holder: perhaps python3 (pid {PID}), which may only be waiting\nLog: {LOG}\n"
+    assert (expected in screen, "python3" in screen) == (has_id, has_id)
