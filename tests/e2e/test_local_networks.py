@@ -188,4 +188,4 @@ def test_client_of_the_grpc_proxy_is_the_holder_and_never_the_proxy(etcd_binary,
 
     assert holder_pids(through_proxy) == {holder.pid}
     assert f"a client of etcd's gRPC proxy (pid {proxy['pid']})" in only_proxy
-    assert "Then restart the process" in only_proxy  # the lead never names the proxy
+    assert "restart the process" in only_proxy  # the lead never names the proxy

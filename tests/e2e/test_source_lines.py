@@ -190,7 +190,7 @@ def test_reference_leak_gets_its_fix_without_pprof(server, monkeypatch):
     assert f"reference/main.go:{line_of(source / 'main.go', 'mutex.Lock')} main is probably" in text
     after_line = line_of(source / "main.go", "select {}") - 1
     assert f"add `session.Close()` after line {after_line}." in text
-    assert "Then restart reference" in text
+    assert "restart reference" in text
 
 
 @pytest.mark.parametrize("program", [programs.current, programs.older])

@@ -50,6 +50,7 @@ from lockdoctor.output.messages.cycle_stacks import describe_lock_waits, list_lo
 from lockdoctor.output.messages.findings import underlying_leak
 from lockdoctor.output.messages.holder import list_leaking_pids
 from lockdoctor.output.messages.holder_facts import describe_holder_state, format_stack
+from lockdoctor.output.messages.restart import describe_restart
 
 STATE, CODE, STACK, FIX = "State", "Code", "Stack", "Fix"
 
@@ -285,18 +286,10 @@ def _doubt(finding: Finding, listed: CodeList) -> str:
 
 
 def _describe_restart(finding: Finding, report: Report) -> str:
-    """Return sentences, with a leading space, on what to restart and when the lock will expire."""
+    """Return the sentences, with a leading space, that follow a fix."""
     if finding.verdict.kind in SESSION_LEAKS and list_leaking_pids(report):
         return ""  # a step ends the sessions without a restart
-    leases = set(finding.verdict.leases)
-    owners = (client for client in merge_clients(report) if leases & client.leases)
-    # By default a dump is named after its address, and "restart host:6060" would make no sense.
-    program = next((client.program for client in owners if ":" not in client.program), None)
-    text = f" Then restart {program or 'the process'}, {RESTART_COST}."
-    trace = finding.lock.holder_trace if finding.lock else None
-    if trace and trace.granted_ttl_s:
-        text += f" The lock expires within {trace.granted_ttl_s}s of that."
-    return text
+    return f" {describe_restart(finding, report)}"
 
 
 def format_path(path: str, root: str) -> str:

@@ -231,7 +231,8 @@ def test_code_and_fix_follow_the_holder_with_a_path_from_here(tmp_path, monkeypa
     )
 
     assert line == ("Code", "a/orders.go:31 request has returned without closing its session")
-    assert fix[1].startswith("add `defer s.Close()` after line 34. Then restart orders, which")
+    assert fix[1].startswith("add `defer s.Close()` after line 34. `revoke` frees the lock")
+    assert "Or restart orders, which" in fix[1]
 
 
 @pytest.mark.parametrize(
@@ -278,7 +279,7 @@ def test_an_address_is_never_the_program_to_restart():
 
     fix = lines(replace(with_code_lists(with_evidence(leaking_code())), processes=(dump,)))[-1]
 
-    assert "Then restart the process," in fix[1]
+    assert "Or restart the process," in fix[1]
 
 
 def test_grpc_proxy_is_never_the_holder():
