@@ -1,5 +1,5 @@
 """
-Watch all keys during `revoke --sessions`, to see which leases are in use.
+Watch all keys to see which leases are in use: during `revoke --sessions`, and while a plan runs.
 
 A lease belongs to no prefix. A session that locks under /billing/ for 10ms at a time is keyless in
 every sample, so a scan of /orders/ alone would take it for a leaked one.
@@ -13,13 +13,14 @@ from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchGap
 from lockdoctor.core.interfaces import Clock, Cluster
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import AccessDeniedError, ClusterError
-from lockdoctor.scan.keys.key_watcher import CATCH_UP_TIMEOUT_S
 
 MAX_WATCHED_BYTES = 20_000_000
 """etcd sends every value to a watcher, so a busy cluster's watch is closed after this much."""
 
 EVENT_OVERHEAD_BYTES = 30
 """About what an event's revisions and lease ID take. Without it, tiny writes would be free."""
+
+CATCH_UP_TIMEOUT_S = 5.0
 
 
 class LeaseUseWatch:
@@ -35,20 +36,19 @@ class LeaseUseWatch:
         self._revision = revision
         self._task = asyncio.ensure_future(self._run())
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, revision: int = 0) -> None:
         """
-        Wait for the writes that are still in transit, and record a gap if they do not arrive.
+        Wait for the writes up to a revision, by default all. Record a gap if they do not arrive.
 
         Raises:
             WrongClusterError: The watch reached a different cluster.
         """
         # Every revision changes a key, so a watch of all keys gets an event for the latest one.
-        revision = (await self._cluster.status()).revision
+        revision = revision or (await self._cluster.status()).revision
         give_up_at = self._clock.now() + CATCH_UP_TIMEOUT_S
-        while self._revision < revision and not self._task.done():
+        while self._revision < revision and not (self.gap or self._task.done()):
             if self._clock.now() > give_up_at:
-                self.gap = self.gap or CoverageGapReason.WATCH_FELL_BEHIND
-                return
+                self.gap = CoverageGapReason.WATCH_FELL_BEHIND
             await self._clock.sleep(0.02)
         if self._task.done():
             self._task.result()

@@ -1,12 +1,15 @@
 """The default write revokes a lease only while etcd's history shows just the selected hold."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
+from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.remediation import executor, prompt, proof_watch
+from lockdoctor.remediation import executor, prompt
+from lockdoctor.scan.leases.lease_use_watch import MAX_WATCHED_BYTES
 from tests.support.commands.incident import keys_of, unwrapped
 from tests.support.commands.races import after_first_write
 
@@ -104,13 +107,36 @@ def test_job_during_a_pause_spares_only_its_own_session_and_needs_no_replay(inci
     assert (incident.cluster.lease_ids, incident.cluster.replays) == ({used}, 1)
 
 
+@pytest.mark.parametrize(("written_mb", "is_proven"), [(19, True), (20, False), (100, False)])
+def test_proof_is_lost_once_the_watch_has_reached_its_limit(incident, written_mb, is_proven):
+    cluster, delivered = incident.cluster, []
+    _, *later = (incident.lock(f"/shop/{name}") for name in "abc")
+    write = partial(cluster.put, b"/data", bytes(MAX_WATCHED_BYTES // 20))
+
+    async def watch(_, prefix, revision):
+        async for event in cluster.watch(prefix, revision):
+            delivered.append(event)
+            yield event
+
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        after_first_write(incident, 10, lambda: [write() for _ in range(written_mb)]),
+    ):
+        patch.setattr(EtcdCluster, "watch", watch)
+        incident.run(PACED)
+
+    puts = [event for event in delivered if isinstance(event, KeyPut)]
+    assert sum(put.key.value_size for put in puts) <= MAX_WATCHED_BYTES
+    assert cluster.lease_ids == (set() if is_proven else set(later))
+
+
 async def fail_to_watch():
     raise ClusterUnreachableError("etcd does not respond")
 
 
 @pytest.mark.foresees_failures
-@pytest.mark.parametrize(("trouble", "timeout_s"), [(fail_to_watch, 60), (asyncio.Future, 0.01)])
-def test_watch_that_does_not_catch_up_is_no_proof(incident, trouble, timeout_s):
+@pytest.mark.parametrize("trouble", [fail_to_watch, asyncio.Future])
+def test_watch_that_does_not_catch_up_is_no_proof(incident, trouble):
     _, *later = (incident.lock(f"/shop/{name}") for name in "abc")
 
     async def watch(_, prefix, revision):
@@ -121,7 +147,6 @@ def test_watch_that_does_not_catch_up_is_no_proof(incident, trouble, timeout_s):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(EtcdCluster, "watch", watch)
-        patch.setattr(proof_watch, "CATCH_UP_TIMEOUT_S", timeout_s)
         incident.run(PACED)
 
     assert (incident.cluster.lease_ids, incident.status) == (set(later), 1)
