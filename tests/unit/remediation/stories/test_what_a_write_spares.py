@@ -121,9 +121,10 @@ def test_overwritten_key_is_refused_only_if_its_age_is_the_evidence(incident, ha
 
 def test_session_with_a_job_that_the_scan_found_healthy_is_offered(incident):
     cluster, session = incident.cluster, form_deadlock(incident)
+    window_ends_at = cluster.now + 20
 
     def run_next_job():
-        if session in cluster.lease_ids:
+        if cluster.now < window_ends_at:  # a new job after the plan would refuse the write
             incident.unlock(JOB, session), incident.lock(JOB, session)
             cluster.at(cluster.now + 2.3, run_next_job)
 
