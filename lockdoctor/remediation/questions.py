@@ -169,7 +169,7 @@ class Dialog:
     def _describe(self, targets: Sequence[Target], number: str) -> Iterator[str]:
         """Yield what is asked, what is known of the holder, and what a plain confirmation does."""
         first = targets[0]
-        heading = number + _build_heading(targets, self._last)
+        heading = number + _build_heading(targets)
         effects = () if first.question else list_effects(targets, self._plan)
         if not any(target.approved_holds for target in targets):
             yield from self._say(heading, *effects)
@@ -252,12 +252,12 @@ def _wrap(text: str, label: str = "", width: int | None = None) -> str:
     )
 
 
-def _build_heading(targets: Sequence[Target], previous: Target | None) -> str:
+def _build_heading(targets: Sequence[Target]) -> str:
     actions = {target.action for target in targets}
     verb = "Free" if Action.RELEASE in actions else targets[0].action.value.capitalize()
     first, statuses = targets[0], ", ".join(sorted(set(map(target_status, targets))))
     if not any(target.approved_holds for target in targets):
-        return _build_keyless_heading(targets, previous, statuses)
+        return _build_keyless_heading(targets, statuses)
     if targets[1:]:
         return (
             f"{verb} {count(len(targets), 'lease' if verb == 'Revoke' else 'target')} ({statuses})?"
@@ -279,9 +279,7 @@ def _build_heading(targets: Sequence[Target], previous: Target | None) -> str:
     return heading if first.sides else f"{heading} {describe_cycle(first)}".rstrip()
 
 
-def _build_keyless_heading(
-    targets: Sequence[Target], previous: Target | None, statuses: str
-) -> str:
+def _build_keyless_heading(targets: Sequence[Target], statuses: str) -> str:
     first, process = targets[0], targets[0].process
     if first.is_dropped:
         which, ids = (f"{len(targets):,} sessions", "IDs") if targets[1:] else ("session", "ID")
@@ -289,8 +287,6 @@ def _build_keyless_heading(
     if not targets[1:]:
         whose = f", which {process} keeps alive" if process else ""
         return f"Revoke {format_target_name(first)} ({statuses}){whose}?"
-    if previous and previous.is_dropped and not previous.frees_lock and previous.process == process:
-        return f"Revoke {len(targets):,} more, which may be too new to tell?"
     whose = f" that {process} keeps alive" if process else ""
     return f"Revoke {count(len(targets), 'keyless lease')} ({statuses}){whose}?"
 

@@ -70,6 +70,7 @@ from lockdoctor.remediation.messages import (
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.messages import (
     RESULT_MESSAGES,
+    describe_spared_sessions,
     format_failure,
     format_refusal_reasons,
     format_target_name,
@@ -404,13 +405,8 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
 def _list_spared_sessions(plan: RevokePlan, commands: RevokeSuggestions) -> Iterator[str]:
     """Yield how many keyless leases --sessions did not select, and why."""
     flags = commands.flags
-    if plan.used_sessions:
-        yield f"Left {count(plan.used_sessions, 'lease')} that had a key just now."
-    if plan.kept_sessions:
-        whose = "a process" if flags.local or flags.pid[1:] else "the process"
-        sessions = count(plan.kept_sessions, "session")
-        yield f"Left {sessions} that {whose} still has, as a pool would."
-    others = plan.idle_sessions - plan.used_sessions - plan.kept_sessions
+    yield from describe_spared_sessions(plan)
+    others = plan.idle_sessions - sum(plan.spared_sessions.values())
     # Without --pid, no command is suggested: each may be another service's idle session.
     # A person with --pid is asked about all of that process's leases, but a script skips some.
     if others and not (flags.pid and flags.is_interactive):

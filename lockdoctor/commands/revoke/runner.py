@@ -46,6 +46,7 @@ from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.reasons import SpareCause
 from lockdoctor.errors import (
     AccessDeniedError,
     ClusterError,
@@ -98,6 +99,8 @@ PLAN_FILE_MODE = 0o600
 """A saved plan is readable only by its owner, because key names may be sensitive."""
 
 CONFIRM_ON_TERMINAL = "To confirm, run `revoke` on a terminal"
+
+_FROM_MEMORY = {SpareCause.KEPT, SpareCause.TOO_NEW, SpareCause.NOT_DROPPED}
 
 
 class _RevokeRun(Struct, frozen=True, kw_only=True):
@@ -314,7 +317,8 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
     needs_person = any(
         it.question or it.is_dropped or (it.needs_how_in_script and it.others) for it in targets
     )
-    may_suggest_yes = not (is_blocked or needs_person)
+    # A script would also ignore most of what spares a session here.
+    may_suggest_yes = not (is_blocked or needs_person or plan.spared_sessions.keys() & _FROM_MEMORY)
     if run.flags.dry_run:
         text = f"Dry run. {text}"
         if may_suggest_yes and _needs_how_in_script(plan):

@@ -115,6 +115,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     lease_id: LeaseId = NO_LEASE
     session_state: SessionState = SessionState.NOT_KNOWN
     """What Go's collector says of the Session of a mutex's holder, or of a keyless lease."""
+    may_reuse_lease: bool = False
+    """The holder's program still has the lease's ID, or has dropped only the Mutex."""
 
     # What the key is
     may_be_data: bool = False
@@ -235,6 +237,10 @@ class Facts(Struct, frozen=True, kw_only=True):
     """The local process whose memory shows that it keeps the lease alive."""
     was_in_use: bool = False
     """The lease is older than the scan, and had a key during it."""
+    has_missed_writes: bool = False
+    """The watch that shows such keys stopped or fell behind."""
+    is_beside_dropped: bool = False
+    """Its process has dropped the Session of a keyless lease."""
 
     lease: LeaseFacts = LeaseFacts()
     treat: TreatFacts | None = None

@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
@@ -72,6 +73,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             lock=lock.name,
             lease_id=key.lease_id,
             session_state=report.session_state if is_first_holder else SessionState.NOT_KNOWN,
+            may_reuse_lease=is_first_holder and self._may_reuse_lease(),
             may_be_data=lock.may_be_data(key),
             is_guessed_lock=known.is_guessed_lock,
             is_kind_likely=known.basis.is_likely,
@@ -184,6 +186,11 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             verdict.kind is VerdictKind.DEADLOCK and self.key.lease_id not in verdict.leases
         )
         return verdict.confidence is Confidence.PROVEN and not is_off_ring
+
+    def _may_reuse_lease(self) -> bool:
+        state = self.report.holder_state or HolderState()
+        is_id_kept = self.report.session_state is SessionState.ID_KEPT
+        return is_id_kept or state.fact is HolderFact.MUTEX_DROPPED
 
     def _may_be_over_limit(self) -> bool:
         """Return False if the hold has no limit, or is known to have begun within it."""

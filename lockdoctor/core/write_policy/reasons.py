@@ -93,13 +93,25 @@ class Unconfirmed(NotFlagged, frozen=True, tag="not-judged"):
         return USE_TERMINAL
 
 
-class SessionKept(Unconfirmed, frozen=True, tag="not-judged"):
-    """A keyless lease's Session has survived a collection, so its process can still use it."""
+class SpareCause(enum.Enum):
+    """Why --sessions leaves a keyless lease of a selected process. The value is a clause."""
+
+    IN_USE = "had a key just now"
+    KEPT = "the program still has, as a pool would"
+    TOO_NEW = "Go's collector has not examined yet"
+    NOT_DROPPED = "may have no Session"
+    UNWATCHED = "may have had a key while the watch missed writes"
+
+
+class SessionSpared(Unconfirmed, frozen=True, tag="not-judged"):
+    """A keyless lease may still be in use."""
 
     hides_other_reasons: ClassVar[bool] = True  # they would suggest --force
 
+    why: SpareCause = SpareCause.KEPT
+
     def sentence(self) -> str:
-        return "Its process still has the Session, as a pool would."
+        return f"It is a lease that {self.why.value}."
 
 
 class NotKeptAlive(Unconfirmed, frozen=True, tag="not-judged"):

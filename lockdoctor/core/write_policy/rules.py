@@ -39,7 +39,7 @@ from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, LOCK_LEAKS, VerdictKind
 from lockdoctor.core.write_policy import reasons
 from lockdoctor.core.write_policy.facts import CycleFound, Facts, OtherKey, Role, TreatFacts
-from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, TreatSkip
+from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, SpareCause, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 
 NAMED_VERDICTS = DEADLOCK_VERDICTS | {VerdictKind.STALLED_HOLDER}
@@ -464,13 +464,29 @@ def session_of_another_process(facts: Facts, request: Request) -> Risk:
 
 def session_in_use(facts: Facts, _: Request) -> Risk:
     """The lease is older than the command, which saw a key on it under any prefix."""
-    return reasons.NotFlagged(facts.verdict) if facts.was_in_use else None
+    return _spare(facts, SpareCause.IN_USE) if facts.was_in_use else None
 
 
-def session_kept(facts: Facts, _: Request) -> Risk:
-    """The process still has the Session, and the lease is not over `max_idle_session`."""
-    is_kept = facts.session_state is SessionState.KEPT and not facts.is_over_idle_limit
-    return reasons.SessionKept(facts.verdict) if is_kept else None
+def session_not_dropped(facts: Facts, request: Request) -> Risk:
+    """
+    The lease is not over `max_idle_session`, and its Go process may still use it.
+
+    A script ignores all but a Session that has survived, as memory is otherwise only for a person.
+    """
+    state = facts.session_state
+    is_ignored = request.caller is not Caller.PROMPT and state is not SessionState.KEPT
+    if is_ignored or facts.is_over_idle_limit:
+        return None
+    match state:
+        case SessionState.KEPT | SessionState.ID_KEPT:
+            return _spare(facts, SpareCause.KEPT)
+        case SessionState.TOO_NEW:
+            return _spare(facts, SpareCause.TOO_NEW)
+        # A plain KeepAlive has no Session. The step for dropped sessions must not end its lease,
+        # but a person who names a process that leaks only such leases is asked about them.
+        case SessionState.NOT_KNOWN if facts.is_beside_dropped:
+            return _spare(facts, SpareCause.NOT_DROPPED)
+    return None
 
 
 def session_without_leak(facts: Facts, request: Request) -> Risk:
@@ -496,6 +512,21 @@ def session_not_abandoned(facts: Facts, request: Request) -> Risk:
     is_idle = facts.is_over_idle_limit or (facts.is_abandoned and request.caller is Caller.PROMPT)
     is_leaked = facts.is_in_session_leak and is_idle and is_sure
     return None if is_leaked else reasons.NotFlagged(facts.verdict)
+
+
+def use_unseen(facts: Facts, request: Request) -> Risk:
+    """
+    The watch missed writes, and the session is neither abandoned nor, at a prompt, dropped.
+
+    A session that locks for 10ms every 2s is keyless in every sample.
+    """
+    is_dropped = facts.session_state is SessionState.DROPPED and request.caller is Caller.PROMPT
+    is_unseen = facts.has_missed_writes and not (facts.is_abandoned or is_dropped)
+    return _spare(facts, SpareCause.UNWATCHED) if is_unseen else None
+
+
+def _spare(facts: Facts, why: SpareCause) -> Risk:
+    return reasons.SessionSpared(facts.verdict, why=why)
 
 
 class Response(NamedTuple):
@@ -586,9 +617,10 @@ SESSION_RULES = (
     Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
     Rule(session_of_another_process, OK,     SKIP,      SKIP),
     Rule(session_in_use,            OK,      SKIP,      SKIP),
-    Rule(session_kept,              ASK,     SKIP,      SKIP,    FORCEABLE_BY_NAME),
+    Rule(session_not_dropped,       ASK,     SKIP,      SKIP,    FORCEABLE_BY_NAME),
     Rule(session_without_leak,      ASK,     SKIP,      SKIP,    FORCEABLE),
     Rule(session_not_abandoned,     ASK,     OFFER,     OFFER,   FORCEABLE),
+    Rule(use_unseen,                OK,      SKIP,      SKIP),
     Rule(limit_from_another_config, ASK,     ASK,       ASK,     FORCEABLE),
     Rule(unlisted_keys,             REFUSE,  REFUSE,    REFUSE),
 )

@@ -42,7 +42,7 @@ class Write(NamedTuple):
     question: NeedsHow | None = None
     """Set if a person must choose between this write and its alternative."""
     needs_how_in_script: bool = False
-    """Whether a script would be refused this write, unless it passes --how."""
+    """Whether a script needs --how for this write, and would otherwise be refused or do more."""
     refuses_new_keys: bool = False
     """Whether a key-only write is off once the lease gains a key: its holder may be waiting."""
     follows_waits: bool = False
@@ -58,6 +58,11 @@ class Case(NamedTuple):
     """The facts about each selected key, or about the lease if it is keyless."""
     lease: LeaseFacts
     request: Request
+
+    @property
+    def may_reuse_lease(self) -> bool:
+        """Whether memory shows that the program may use the lease again. Scripts ignore that."""
+        return self.request.caller is Caller.PROMPT and self.selected[0].may_reuse_lease
 
     @property
     def is_in_cycle(self) -> bool:
@@ -105,7 +110,7 @@ def choose_write(selected: Sequence[Facts], lease: LeaseFacts, request: Request)
         )
     return write._replace(
         others=tuple(key.key for key in lease.other_keys if key.role is Role.COMPANION),
-        needs_how_in_script=row.response.in_script is Outcome.REFUSE,
+        needs_how_in_script=row.response.in_script is Outcome.REFUSE or case.may_reuse_lease,
         refuses_new_keys=not is_prompt,
     )
 
@@ -194,10 +199,10 @@ def own_lease(case: Case) -> bool:
 
     The proof is etcd's whole history or, without that, a client that grants a lease for each hold.
     But the very first hold of a shared session has the same history. So there is no proof if the
-    source reuses the session, or if the process still has it.
+    source reuses the session, or if the process still has it, or may use its lease again.
     """
     first, lease = case.selected[0], case.lease
-    is_kept = first.session_state is SessionState.KEPT
+    is_kept = first.session_state is SessionState.KEPT or case.may_reuse_lease
     if lease.key_count != 1 or first.is_shared_in_source or is_kept:
         return False
     return first.has_lease_per_hold if lease.has_had_one_hold is None else lease.has_had_one_hold

@@ -47,12 +47,12 @@ def start_plant(incident, host):
 
 
 DIALOGS = {
-    "eight_locks": (BY_PREFIX, 100, "deadlock,orders/7,,,orders/8,,"),
+    "eight_locks": (BY_PREFIX, 100, "deadlock,orders/7,,orders/8,,,"),
     "eight_locks_skipped_80": (BY_PREFIX, 80, ",,,,,,,"),
     "eight_locks_dry_run": (f"{BY_PREFIX} --dry-run", 100, ""),
     "deadlock_by_name_50": ("revoke /plant/bins/4 --local", 50, ""),
     "deadlock_without_local": ("revoke /plant/orders/9 --how revoke", 100, "/plant/orders/9"),
-    "sessions": (f"revoke -p /plant/ --sessions --pid {INTAKE}", 100, "19,"),
+    "sessions": (f"revoke -p /plant/ --sessions --pid {INTAKE}", 100, "19"),
 }
 """Each dialog's command, the terminal's width, and the answers."""
 

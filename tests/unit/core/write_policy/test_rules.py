@@ -154,6 +154,7 @@ SESSION_CASES = {
         {"has_session_leak": False, "is_in_session_leak": False},
         ASKED_BY_NAME,
     ),
+    "use_unseen": ({"has_missed_writes": True}, ONLY_BY_NAME),
     "session_not_abandoned": ({"is_over_idle_limit": False}, OFFERED),
     "limit_from_another_config": ({"foreign_limit": FOREIGN}, ASKED),
     "unlisted_keys": (revoked(key_count=None), REFUSED),
@@ -202,7 +203,11 @@ def test_pid_lets_only_a_prompt_ask_without_a_leak():
 
 @pytest.mark.parametrize(
     "rule",
-    [rule for rule in SESSION_RULES if rule.find_risk.__name__ not in {*PID_CASES, "session_kept"}],
+    [
+        rule
+        for rule in SESSION_RULES
+        if rule.find_risk.__name__ not in {*PID_CASES, "session_not_dropped"}
+    ],
     ids=lambda rule: rule.find_risk.__name__,
 )
 def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session(rule):
@@ -303,6 +308,15 @@ def test_force_by_name_deletes_no_data_and_no_young_or_new_hold():
 def test_force_under_a_prefix_selects_no_other_lock_and_no_key_of_a_product():
     assert list_risks(Outcome.SKIP, force=True) == list_risks(Outcome.SKIP)
     assert "product_key" in list_risks(Outcome.REFUSE, force=True)
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_prefix_does_not_offer_a_flagged_job_within_its_limit_even_with_force(force):
+    job = replace(LEAK, **PENDING, is_flagged=True)
+    request = Request(caller=Caller.PROMPT, force=force)
+
+    assert decide(job, request).outcome is Outcome.SKIP
+    assert decide(replace(job, may_be_over_limit=True), request).outcome is Outcome.ASK
 
 
 def test_only_a_risk_that_asks_needs_an_answer():
@@ -485,6 +499,7 @@ REQUESTS = list(all_requests())
 @examples(2000)
 @given(any_facts())
 def test_script_is_never_allowed_what_a_prompt_would_not_offer(facts):
+    facts = replace(facts, is_beside_dropped=False)  # scripts ignore what memory shows
     for request in REQUESTS:
         if decide(facts, request).outcome is Outcome.ALLOW:
             assert decide(facts, replace(request, caller=Caller.PROMPT)).outcome <= Outcome.ASK

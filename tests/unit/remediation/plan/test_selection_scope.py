@@ -124,7 +124,7 @@ def test_offers_follow_the_leaks_and_each_lease_ranks_by_its_worst_lock():
         lock = a_mutex(name, lease, revision=lease, waiters=waiters)
         return report_on(lock, SUSPECT, Waiters(waiters, 45.0), severity=Severity.CRITICAL)
 
-    locks = suspect(b"/a", 1, 2), suspect(b"/b", 2, 1), suspect(b"/c", 2, 3)
+    locks = suspect(b"/c", 2, 3), suspect(b"/a", 1, 2), suspect(b"/b", 2, 1)  # worst first
 
     report = a_report(*locks, report_on(MUTEX))
 

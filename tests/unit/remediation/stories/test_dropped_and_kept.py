@@ -1,5 +1,6 @@
 """What `scan` and `revoke` make of a Session that Go's collector has freed, or has kept."""
 
+import re
 from functools import partial
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 
 from lockdoctor.core.evidence.process_data import SessionCreator, SessionState
 from lockdoctor.remediation.cautions import LOOKS_DROPPED
+from lockdoctor.scan.leases.lease_use_watch import MAX_WATCHED_BYTES
 from lockdoctor.scan.process_poll import ProcessPoll
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.fakes.host import FakeHost
@@ -184,6 +186,21 @@ def test_kept_session_overrules_the_replay(incident, host, state, flags, typed):
     assert incident.cluster.lease_ids == ({lease} if state is KEPT else set())
 
 
+@pytest.mark.parametrize(("flags", "typed"), [("", "/l/job\n"), ("--yes", None)])
+def test_kept_id_overrules_the_replay_only_at_a_prompt(incident, host, flags, typed):
+    lease = hold(incident, host, SessionState.ID_KEPT)
+
+    incident.run(f"revoke /l/job --local --max-hold 3s {flags}", typed)
+
+    assert (keys_of(incident), incident.cluster.lease_ids) == (set(), {lease} if typed else set())
+
+
+def test_plan_that_spares_a_kept_id_tells_a_script_to_do_the_same(incident, host):
+    hold(incident, host, SessionState.ID_KEPT)
+
+    assert "--how release --yes" in unwrapped(incident.run("revoke /l/job --local --max-hold 3s"))
+
+
 # Keyless leases
 
 
@@ -249,21 +266,89 @@ def test_step_names_no_other_program_that_drops_sessions(incident, host):
 
 
 @pytest.mark.parametrize("flags", ["", "--force"])
-def test_two_questions_for_each_process_leave_the_kept_sessions(incident, host, flags):
-    kept = open_sessions(incident, host, 4, KEPT)
+def test_one_question_for_each_process_covers_only_its_dropped_sessions(incident, host, flags):
+    left = {
+        *open_sessions(incident, host, 3, KEPT),
+        *open_sessions(incident, host, 1, SessionState.ID_KEPT),
+        *open_sessions(incident, host, 2, SessionState.TOO_NEW),
+        *open_sessions(incident, host, 3),  # plain KeepAlive
+    }
     open_sessions(incident, host, 55, DROPPED)
-    unknown = open_sessions(incident, host, 3)
     open_sessions(incident, host, 5, DROPPED, OTHER_PID)
 
-    screen = unwrapped(incident.run(f"{SESSIONS} --pid {OTHER_PID} {flags}", "55\n\n5\n"))
+    screen = unwrapped(incident.run(f"{SESSIONS} --pid {OTHER_PID} {flags}", "55\n5\n"))
 
-    assert incident.cluster.lease_ids == kept | unknown
-    assert f"[1/3] Revoke the 55 sessions that app{PID} (pid {PID}) has dropped?" in screen
-    assert (
-        "`lockdoctor journal`). Left 4 sessions that a process still has, as a pool would."
-        in screen
-    )
-    assert "--force" not in screen
+    assert (incident.cluster.lease_ids, screen.count("Press Enter")) == (left, 2)
+    assert f"[1/2] Revoke the 55 sessions that app{PID} (pid {PID}) has dropped?" in screen
+    assert re.findall(r"Left (\d+) leases", screen) == ["4", "2", "3"]
+    assert ("--force" in screen, "restart it, or set" in screen) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("state", "advice"),
+    [
+        (KEPT, "restart it, or set max_idle_session"),
+        (SessionState.ID_KEPT, "restart it, or set max_idle_session"),
+        (SessionState.TOO_NEW, "Scan again in two minutes"),
+    ],
+)
+def test_plan_without_a_dropped_session_says_what_ends_the_others(incident, host, state, advice):
+    leases = open_sessions(incident, host, 55, state)
+
+    screen = unwrapped(incident.run(SESSIONS, "55\n"))
+
+    assert (incident.cluster.lease_ids, advice in screen) == (leases, True)
+
+
+def test_plain_keepalives_are_asked_about_if_their_process_has_dropped_no_session(incident, host):
+    open_sessions(incident, host, 3)
+    left = open_sessions(incident, host, 1, KEPT)
+    left |= open_sessions(incident, host, 5, DROPPED, OTHER_PID)
+    left.add(hold(incident, host, DROPPED))  # a lock for life
+
+    incident.run(SESSIONS, "3\n")
+
+    assert incident.cluster.lease_ids == left
+
+
+@pytest.mark.parametrize("state", [KEPT, SessionState.ID_KEPT, SessionState.TOO_NEW, None])
+def test_session_over_the_idle_limit_is_asked_about_beside_dropped_ones(incident, host, state):
+    Path("lockdoctor.toml").write_text('max_idle_session = "3s"\n')
+    open_sessions(incident, host, 3, DROPPED)
+    open_sessions(incident, host, 2, state)
+
+    incident.run(SESSIONS, "3\n2\n")
+
+    assert incident.cluster.lease_ids == set()
+
+
+@pytest.mark.parametrize("state", [SessionState.ID_KEPT, None])
+def test_plan_suggests_no_script_that_would_end_a_session_that_it_leaves(incident, host, state):
+    open_sessions(incident, host, 3)
+    open_sessions(incident, host, 1, state)
+
+    assert ("--yes" in incident.run(f"{SESSIONS} --force")) is (state is None)
+
+
+@pytest.mark.parametrize("state", [*SessionState])
+def test_forced_script_spares_only_a_session_that_has_survived(incident, host, state):
+    leases = open_sessions(incident, host, 2, state)
+    open_sessions(incident, host, 3, DROPPED)
+
+    incident.run(f"{SESSIONS} --force --yes")
+
+    assert incident.cluster.lease_ids == (leases if state is KEPT else set())
+
+
+@pytest.mark.parametrize(("flags", "typed"), [("", "3\n4\n"), ("--force --yes", None)])
+def test_after_missed_writes_only_a_person_ends_the_dropped_sessions(incident, host, flags, typed):
+    cluster, dropped = incident.cluster, open_sessions(incident, host, 3, DROPPED)
+    unread = open_sessions(incident, host, 4, pid=OTHER_PID)
+    cluster.at(cluster.now + 2, partial(cluster.put, b"/data", bytes(MAX_WATCHED_BYTES)))
+
+    incident.run(f"{SESSIONS} --pid {OTHER_PID} {flags}", typed)
+
+    assert cluster.lease_ids == unread | (set() if typed else dropped)
 
 
 def test_sessions_with_different_verdicts_still_take_two_questions(incident, host):

@@ -1,6 +1,7 @@
 """`revoke --sessions` spares a session that it sees in use, and says when it could not look."""
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -91,25 +92,63 @@ def test_window_of_zero_opens_no_watch_and_says_so(incident):
 
 
 @pytest.mark.parametrize(("written_mb", "is_stopped"), [(19, False), (20, True)])
-def test_watch_stops_at_its_limit_and_keeps_what_it_saw(incident, written_mb, is_stopped):
+@pytest.mark.parametrize(
+    ("command", "is_prompt"),
+    [(SCRIPT, False), ("revoke --sessions --yes", False), ("revoke --sessions", True)],
+)
+def test_no_idle_session_is_selected_once_the_watch_has_stopped(
+    incident, written_mb, is_stopped, command, is_prompt
+):
+    Path("lockdoctor.toml").write_text('max_idle_session = "1s"\n')
     cluster = incident.cluster
-    early = open_session(incident, locks="/m/job", after_s=2)
     for _ in range(written_mb):
         write = partial(cluster.put, b"/data", bytes(MAX_WATCHED_BYTES // 20))
         cluster.at(cluster.now + 3, write)
-    late = open_session(incident, locks="/m/job", after_s=4)
+    idle, used = open_session(incident), open_session(incident, locks="/m/job", after_s=4)
 
-    screen = unwrapped(incident.run(f"{SCRIPT} -p /l/"))
+    screen = unwrapped(incident.run(f"{command} -p /l/", f"{idle:x}\n2\n" if is_prompt else None))
 
-    assert cluster.lease_ids == ({early} if is_stopped else {early, late})
+    assert cluster.lease_ids == ({idle, used} if is_stopped else {used})
     assert (f"{NOT_READ} the watch of all keys stopped at 20 MB" in screen) is is_stopped
+    assert ("Left 2 leases that may have had a key" in screen) is is_stopped
 
 
-def test_watch_that_falls_behind_says_so(incident, monkeypatch):
+def test_abandoned_sessions_are_selected_although_the_watch_has_stopped(incident):
+    cluster, idle, holder = incident.cluster, open_session(incident), incident.lock("/l/job")
+    cluster.at(cluster.now + 2, partial(cluster.put, b"/data", bytes(MAX_WATCHED_BYTES)))
+
+    def give_up():
+        lease = incident.lock("/l/job", cluster.session(3))
+        cluster.at(cluster.now + 1, partial(incident.unlock, "/l/job", lease))
+
+    for second in range(2, 6):
+        cluster.at(cluster.now + second, give_up)
+    incident.run(f"{SCRIPT} -p /l/ --window 20s")
+
+    assert cluster.lease_ids == {idle, holder}
+
+
+def test_watch_that_falls_behind_says_so_and_spares_the_session(incident, monkeypatch):
     cluster, events = incident.cluster, incident.cluster._events
     monkeypatch.setattr(
         cluster, "_events", lambda prefix, position: events(prefix, position) if prefix else ()
     )
-    open_session(incident, locks="/m/job")
+    used = open_session(incident, locks="/m/job")
 
     assert f"{NOT_READ} the watch fell behind" in unwrapped(incident.run(f"{SCRIPT} -p /l/"))
+    assert cluster.lease_ids == {used}
+
+
+@pytest.mark.parametrize("selection", ["-p /l/", "--all-keys"])
+def test_session_is_spared_if_a_compaction_hides_its_key_from_the_watch(incident, selection):
+    cluster, used = incident.cluster, open_session(incident)
+
+    def lock_and_compact():
+        incident.job("/m/job", used)
+        cluster.put(b"/other", b"a later write")
+        cluster.compact()
+
+    cluster.at(cluster.now + 2, lock_and_compact)
+    incident.run(f"{SCRIPT} {selection}")
+
+    assert cluster.lease_ids == {used}
