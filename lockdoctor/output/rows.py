@@ -125,15 +125,16 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
 
 def ttl_text(history: TtlHistory | None) -> str:
-    """Format a lease's remaining and granted TTL at its last sample: 58/60s, or 58m/1h."""
+    """Format a lease's remaining and granted TTL: 58/60s, 58m/1h, or 31+/60s if unsampled."""
     if history is None:
         return EMPTY_CELL
-    remaining_s, granted_s = history.samples[-1].ttl_s, history.granted_s
+    remaining_s, granted_s = history.remaining_s, history.granted_s
+    bound = "+" if history.unsampled_s and remaining_s >= 0 else ""
     if granted_s < 1000:  # noqa: PLR2004 - three digits stay readable
-        return f"{remaining_s}/{granted_s}s"
+        return f"{remaining_s}{bound}/{granted_s}s"
     # Round a long remainder down to whole minutes, to keep the cell short.
     rounded_s = remaining_s // 60 * 60 if remaining_s >= formatting.MINUTES_FROM_S else remaining_s
-    return f"{formatting.duration(rounded_s)}/{formatting.duration(granted_s)}"
+    return f"{formatting.duration(rounded_s)}{bound}/{formatting.duration(granted_s)}"
 
 
 def format_usual_length(lock: LockReport) -> str:

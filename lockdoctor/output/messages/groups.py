@@ -20,7 +20,7 @@ from lockdoctor.output.messages.findings import (
     join_words,
 )
 from lockdoctor.output.messages.holder import has_dropped_sessions
-from lockdoctor.output.messages.run_notes import is_keepalive_remembered
+from lockdoctor.output.messages.run_notes import is_keepalive_past, is_keepalive_remembered
 from lockdoctor.output.messages.situations import (
     UNPROVEN,
     Situation,
@@ -131,6 +131,8 @@ def _describe_expiry(locks: Sequence[LockReport], report: Report) -> str:
     # Only an earlier run saw the keepalives, and the holder may have stopped since.
     if any(is_keepalive_remembered(lock, report) for lock in locks):
         return f"{'They are' if locks[1:] else 'It is'} not expiring."
+    if any(is_keepalive_past(lock, report) for lock in locks):
+        return f"{'They were' if len(locks) > 1 else 'It was'} kept alive when last sampled."
     return f"{'They' if locks[1:] else 'It'} will not expire."
 
 
