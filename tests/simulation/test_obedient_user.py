@@ -5,7 +5,6 @@ from collections import Counter
 import pytest
 
 from lockdoctor.core.evidence.process_data import SessionState
-from lockdoctor.output.messages import holder
 from tests.simulation.obedient import deadlock_story, host_story
 from tests.simulation.obedient.cycle_story import VARIANTS, CycleStory
 from tests.simulation.obedient.properties import Violation
@@ -118,21 +117,16 @@ def test_printed_steps_end_retries_and_leaked_sessions_but_no_healthy_session(se
 
 
 def test_no_step_ends_a_few_workers_that_keep_only_their_lease_ids() -> None:
-    story = host_story.HostStory(1, drops_pool=True)
+    story = host_story.HostStory(1, pool_state=SessionState.ID_KEPT)
 
     story.play()
 
     assert story.shift.violations == []
 
 
-def test_user_who_confirms_a_pool_of_dropped_sessions_ends_healthy_ones(monkeypatch) -> None:
+def test_user_who_confirms_a_pool_of_dropped_sessions_ends_healthy_ones() -> None:
     """Otherwise the story would pass whichever sessions a step ends."""
-
-    def name_every_process(report):
-        return holder.list_keyless_clients(report, SessionState.DROPPED)
-
-    monkeypatch.setattr(holder, "list_leaking_clients", name_every_process)
-    story = host_story.HostStory(1, drops_pool=True)
+    story = host_story.HostStory(1, pool_state=SessionState.DROPPED)
 
     story.play()
 

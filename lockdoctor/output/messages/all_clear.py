@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from lockdoctor.core.evidence.holds import ReleasedAfter
-from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.formatting import count, duration, format_hold_time
 from lockdoctor.core.model.verdict import UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import LockReport, count_covered_locks
@@ -13,10 +12,7 @@ from lockdoctor.output.messages.findings import (
     brief_title,
     join_names,
     join_words,
-    name_some,
 )
-from lockdoctor.output.messages.holder import has_dropped_sessions, list_keyless_clients
-from lockdoctor.output.messages.holder_cells import name_briefly
 from lockdoctor.output.messages.reasons import RESTART_LOOKS_THE_SAME, explain_verdict
 from lockdoctor.output.messages.summary import is_complete, list_declared_jobs, without_races
 from lockdoctor.output.rows import count_kinds, list_kind_counts
@@ -25,8 +21,6 @@ from lockdoctor.output.rows import count_kinds, list_kind_counts
 def state_all_clear(report: Report) -> str:
     """Say that nothing is wrong; "" if anything is, or is not known, or went unread."""
     if report.findings or report.cluster.alarms or not is_complete(report):
-        return ""
-    if has_dropped_sessions(report):  # no finding, but a step ends them
         return ""
     if any(group.verdict is not VerdictKind.HEALTHY for group in report.cached):
         return ""
@@ -50,7 +44,7 @@ def _is_excused(lock: LockReport) -> bool:
 
 
 def qualify_all_clear(report: Report) -> Iterator[str]:
-    """Yield why the only lock is healthy, or else the weakest reason of any, and other doubts."""
+    """Yield why the only lock is healthy, or else the weakest reason of any."""
     locks = report.recognized_groups  # empty if the verdicts were cached
     if report.lock_count == 1 and locks and locks[0].verdict.kind is VerdictKind.HEALTHY:
         text = explain_verdict(locks[0].verdict, locks[0], report)
@@ -58,9 +52,6 @@ def qualify_all_clear(report: Report) -> Iterator[str]:
     elif usual := [lock for lock in locks if isinstance(lock.verdict.reason, ReleasedAfter)]:
         holds = count(count_covered_locks(usual), "hold is", "holds are")
         yield f"{holds} no longer than previous ones. {RESTART_LOOKS_THE_SAME}."
-    if clients := list_keyless_clients(report, SessionState.DROPPED):
-        names = name_some(clients, name_briefly)
-        yield f"Sessions were dropped by {names}: a leak, unless the code keeps their lease IDs."
 
 
 def describe_declared_jobs(report: Report) -> str:

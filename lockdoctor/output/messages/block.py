@@ -40,13 +40,11 @@ from lockdoctor.output.messages.holder import (
     NOT_READ,
     describe_source_gaps,
     has_candidates,
-    has_dropped_sessions,
     has_exited,
     has_searched,
     holder_lines,
     is_holder_known,
     keepalive_process_lines,
-    list_leaking_clients,
 )
 from lockdoctor.output.messages.situations import (
     UNPROVEN,
@@ -252,13 +250,8 @@ def keyless_lines(report: Report) -> list[HolderLine]:
     """Return the Holder and Code lines for keyless leases that are not a finding."""
     if any(verdict.is_finding for verdict in report.session_verdicts):
         return []
-    keyless = [session.trace.lease_id for session in report.sessions]
-    is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
-    # Beside dropped sessions, a healthy service's pool would look like a second leak.
-    leaking = list_leaking_clients(report) if has_dropped_sessions(report) else ()
-    lines = keepalive_process_lines(report, keyless, is_leak=is_only, clients=leaking)
-    if not (leaking or is_only):  # they may be a pool, which holds nothing
-        lines = [line._replace(label="Leases") for line in lines]
+    is_only = len(report.sessions) == 1 and not report.lock_groups  # as with `show LEASE`
+    lines = keepalive_process_lines(report, report.sessions[0].verdict if is_only else None)
     return lines + list_lines(report.session_code, report.source_root) if lines else lines
 
 

@@ -40,6 +40,7 @@ from lockdoctor.core.report.code_list import (
 )
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.clients import (
     HolderLine,
     collect_evidence,
@@ -48,7 +49,6 @@ from lockdoctor.output.messages.clients import (
 )
 from lockdoctor.output.messages.cycle_stacks import describe_lock_waits, list_lock_waits
 from lockdoctor.output.messages.findings import underlying_leak
-from lockdoctor.output.messages.holder import list_leaking_pids
 from lockdoctor.output.messages.holder_facts import describe_holder_state, format_stack
 from lockdoctor.output.messages.restart import describe_restart
 
@@ -287,7 +287,7 @@ def _doubt(finding: Finding, listed: CodeList) -> str:
 
 def _describe_restart(finding: Finding, report: Report) -> str:
     """Return the sentences, with a leading space, that follow a fix."""
-    if finding.verdict.kind in SESSION_LEAKS and list_leaking_pids(report):
+    if finding.verdict.kind in SESSION_LEAKS and find_leaked_sessions(report):
         return ""  # a step ends the sessions without a restart
     return f" {describe_restart(finding, report)}"
 

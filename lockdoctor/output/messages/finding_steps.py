@@ -31,6 +31,7 @@ from lockdoctor.core.report.findings import (
     find_busiest_lock,
 )
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.code_lines import find_code_list
 from lockdoctor.output.messages.findings import (
@@ -39,10 +40,9 @@ from lockdoctor.output.messages.findings import (
 )
 from lockdoctor.output.messages.holder import (
     are_sessions_traced,
-    has_dropped_sessions,
     is_holder_known,
-    list_leaking_pids,
 )
+from lockdoctor.output.messages.keyless_leases import advise_on_sessions
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.search_steps import find_process, look_closer
 from lockdoctor.output.messages.situations import (
@@ -131,18 +131,17 @@ def trace_sessions(report: Report) -> list[Step]:
 
 def end_sessions(report: Report) -> list[Step]:
     """
-    Return one `revoke` for all the local processes that leak sessions, if there are any.
+    Return one `revoke` for all the processes that have dropped several sessions, if there are any.
 
     Keyless leases belong to no prefix. Without --pid, `revoke` could end another service's idle
     session, so no step suggests that.
     """
     user_flags, prefixes = report.user_flags.for_several_locks(), list_repeated_prefixes(report)
     note = "on the scanned host, as root" if user_flags.is_portable else "asks"
-    pids = list(map(str, list_leaking_pids(report)[:MAX_PIDS]))
+    pids = list(map(str, find_leaked_sessions(report)))[:MAX_PIDS]
     flags: Flags = {"--sessions": True, "--pid": pids}
     command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
-    label = "End leaked sessions" if has_dropped_sessions(report) else "If they are not a pool"
-    return [Step(label, command, note, purpose=Purpose.REVOKE)] if pids else []
+    return [Step("End leaked sessions", command, note, purpose=Purpose.REVOKE)] if pids else []
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:
@@ -343,10 +342,17 @@ def _close_sessions(finding: Finding, report: Report) -> Step | None:
     """Say how to fix a session leak, unless --source already provides a Fix line."""
     if find_code_list(finding, report).fix:
         return None
-    text = f"close every session. {END_LEAKED_SESSIONS}"
+    text = "close every session."
+    if not (find_leaked_sessions(report) or advise_on_sessions(finding.verdict, report)):
+        text += f" {END_LEAKED_SESSIONS}"
     if finding.verdict.confidence is Confidence.POSSIBLE:
         text += " For a pool, raise pile_up at the top of lockdoctor.toml."
     return Step("Fix", text=text, purpose=Purpose.FIX)
+
+
+def _advise_on_sessions(finding: Finding, report: Report) -> Step | None:
+    text = advise_on_sessions(finding.verdict, report)
+    return Step("What to do", text=text) if text else None
 
 
 _FREE = (_inspect_reader, _stop_rewriter, release_step)
@@ -360,7 +366,7 @@ _ACTIONS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]]
     Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (_inspect_reader, scan_at_limit),
     Situation.SLOW_HOLDER: (advice_step,),
-    Situation.SESSION_LEAK: (_close_sessions,),
+    Situation.SESSION_LEAK: (_advise_on_sessions, _close_sessions),
     Situation.OTHER: (advice_step, release_step, inspect_step),
 }
 """The steps for each situation, in order. A step that does not apply returns None."""

@@ -19,7 +19,6 @@ from lockdoctor.output.messages.findings import (
     finding_text,
     join_words,
 )
-from lockdoctor.output.messages.holder import has_dropped_sessions
 from lockdoctor.output.messages.run_notes import is_keepalive_past, is_keepalive_remembered
 from lockdoctor.output.messages.situations import (
     UNPROVEN,
@@ -164,15 +163,10 @@ def summarize_findings(groups: Sequence[Group], report: Report) -> str:
 
 
 def _name_other_findings(report: Report) -> Iterator[str]:
-    is_dropped = has_dropped_sessions(report)
     for verdict in (*report.group_verdicts, *report.session_verdicts):
         if verdict.is_finding:
-            is_sessions = verdict.kind in SESSION_LEAKS
-            is_sure = verdict.confidence is not Confidence.POSSIBLE or (is_sessions and is_dropped)
-            noun = "session leak" if is_sessions else verdict_status(verdict)
-            yield f"a {noun}" if is_sure else f"a possible {noun}"
-    if is_dropped and not has_session_leak(report):
-        yield "dropped sessions"
+            noun = "session leak" if verdict.kind in SESSION_LEAKS else verdict_status(verdict)
+            yield f"a possible {noun}" if verdict.confidence is Confidence.POSSIBLE else f"a {noun}"
 
 
 def has_session_leak(report: Report) -> bool:

@@ -2,7 +2,7 @@
 
 import ipaddress
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
@@ -26,11 +26,12 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.recent_runs import SeenHolder
-from lockdoctor.core.model.verdict import SESSION_LEAKS, Confidence
+from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.leases_in_question import list_traced_leases
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import is_unknown_kind
+from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.candidates import (
     CANDIDATES,
     candidate_lines,
@@ -50,9 +51,12 @@ from lockdoctor.output.messages.clients import (
     merge_clients,
     shorten_name,
 )
+from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.rows import read_holder_name
 
-FIND_PROCESS, NOT_READ, SESSION = "Find it", "Not read", "Session"
+FIND_PROCESS, NOT_READ, LEASES = "Find it", "Not read", "Leases"
+
+STILL_IN_PROGRAM = (SessionState.KEPT, SessionState.ID_KEPT)
 
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
@@ -85,8 +89,6 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
         )
         if waiters := describe_own_waiters(lock, report):
             first = first._replace(text=f"{first.text}; {waiters}")
-        if lock.session_state is SessionState.DROPPED:
-            others.append(HolderLine(SESSION, f"the holder {describe_dropped(holds_lock=True)}"))
         return [first, *others, *holder_log_lines(report, key.lease_id)]
     if has_exited(lock, report):
         # The history stores process names only for holders. If this client was still a waiter when
@@ -100,14 +102,7 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
 
 def _keyless_owner_lines(finding: Finding, report: Report) -> list[HolderLine]:
     """Name the processes that keep the leases of a finding without a lock alive."""
-    verdict, leaking = finding.verdict, list_leaking_clients(report)
-    if verdict.kind in SESSION_LEAKS and leaking:
-        return keepalive_process_lines(report, verdict.leases, is_leak=True, clients=leaking)
-    lines = keepalive_process_lines(report, verdict.leases, is_leak=True)
-    if verdict.kind in SESSION_LEAKS:
-        # The leak may be on another host, and these leases a healthy service's pool.
-        lines = [line._replace(label=CANDIDATES) for line in lines]
-    return lines or _count_lines(finding)
+    return keepalive_process_lines(report, finding.verdict) or _count_lines(finding)
 
 
 def _list_leads(
@@ -251,37 +246,53 @@ def describe_source_gaps(report: Report) -> list[str]:
                 unread.append(f"{name}: {why}.")
     if ports:
         unread.append(" ".join(f"{', '.join(names)}: {why}." for why, names in ports.items()))
+    by_cause: dict[str, list[str]] = {}
+    for process in report.local_processes or ():
+        if process.why_unread and process.leases and not process.is_proxy:
+            by_cause.setdefault(process.why_unread, []).append(Client.of(process).name)
+    for why, names in by_cause.items():
+        unread.append(f"the sessions and goroutines of {join_names(names)}: {why}.")
     partial = (dump for dump in report.processes if not dump.counts.is_whole)
     return unread + [f"{safe(dump.name)}: {_PARTIAL_DUMP}" for dump in partial]
 
 
-def keepalive_process_lines(
-    report: Report, leases: Collection[LeaseId], *, is_leak: bool, clients: Sequence[Client] = ()
-) -> list[HolderLine]:
+def list_keyless_clients(report: Report, leak: Verdict | None) -> list[Client]:
     """
-    Name the processes that keep several of these leases alive, sorted by how many they keep.
+    Return the processes that have any lease of a verdict, or several keyless ones, worst first.
 
-    Args:
-        is_leak: Whether the leases are a finding. If so, a process is named even for fewer leases.
-        clients: The only processes to name, if not all.
+    A verdict lists only the leases that are proven to leak, so a replica whose collector has not
+    run yet is in none. But beside a leak, sessions that a process still has are a healthy pool.
     """
+    leases = set(leak.leases if leak else ())
+    keyless = select_keyless(report, *SessionState)
+    others = keyless - select_keyless(report, *STILL_IN_PROGRAM) if leak else keyless
+    if leak and keyless.isdisjoint(leases):  # the verdict is about keys
+        others = set()
+    leaked = find_leaked_sessions(report)
+
+    def rank(client: Client) -> tuple[int, int]:
+        dropped = leaked.get(client.local.pid, ()) if client.local else ()
+        return -len(dropped), -len(client.leases & (leases | keyless))
+
+    clients = (
+        client
+        for client in merge_clients(report)
+        if client.leases & leases or len(client.leases & others) >= MIN_KEYLESS_LEASES
+    )
+    return sorted(clients, key=rank)
+
+
+def keepalive_process_lines(report: Report, verdict: Verdict | None) -> list[HolderLine]:
+    """Name the processes behind a verdict without a lock, or else those with keyless leases."""
     # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
     # so that the number agrees with the rest of the report.
-    keyless = {session.trace.lease_id for session in report.sessions if has_searched(report)}
-    counted, noun = (keyless, "keyless lease") if keyless & {*leases} else ({*leases}, "lease")
+    counted, noun = select_keyless(report, *SessionState), "keyless lease"
+    if verdict and counted.isdisjoint(verdict.leases):
+        counted, noun = set(verdict.leases), "lease"
     dropped = counted & select_keyless(report, SessionState.DROPPED)
-    lines = []
-    for client in sorted(
-        clients or merge_clients(report), key=lambda it: -len(counted & it.leases)
-    ):
-        kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
-        # A goroutine dump may not show every lease ID, so one lease is enough for a process that is
-        # known only from a dump.
-        if is_leak and not client.leases.isdisjoint(leases):
-            needed = min(needed, len(leases)) if client.local else 1
-        if kept < needed:
-            continue
-        only_receives = client.only_receives(counted)
+    leaked, lines = find_leaked_sessions(report), []
+    for client in list_keyless_clients(report, verdict):
+        kept, only_receives = len(counted & client.leases), client.only_receives(counted)
         may_hide = (client.local is None or only_receives) and kept < len(counted)
         amount = f"at least {count(kept, noun)}" if may_hide else count(kept, noun)
         action = (
@@ -294,62 +305,22 @@ def keepalive_process_lines(
             text += f" It {describe_dropped(dropped_count)}"
         if client.local is None and kept < MIN_KEYLESS_LEASES <= len(counted):
             text += f" {DUMP_CAVEAT}"
-        lines.append(HolderLine(HOLDER, text + _describe_goroutines(client.dump)))
+        label = HOLDER if verdict else LEASES
+        # The leak may be on another host, and these leases a healthy service's pool.
+        is_leaking = client.local is not None and client.local.pid in leaked
+        if verdict and verdict.kind in SESSION_LEAKS and not is_leaking:
+            label = CANDIDATES
+        lines.append(HolderLine(label, text + _describe_goroutines(client.dump)))
     if more := len(lines[MAX_LISTED:]):
-        lines[MAX_LISTED:] = [HolderLine(HOLDER, count(more, "more process", "more processes"))]
+        text = count(more, "more process", "more processes")
+        lines[MAX_LISTED:] = [HolderLine(lines[MAX_LISTED].label, text)]
     return lines
 
 
 def select_keyless(report: Report, *states: SessionState) -> set[LeaseId]:
     """Return the keyless leases whose Session is in one of these states."""
-    return {it.trace.lease_id for it in report.sessions if it.session_state in states}
-
-
-def _has_several(client: Client, leases: set[LeaseId]) -> bool:
-    # One or two may be a healthy replica's own sessions, which it keeps only as lease IDs.
-    return len(client.leases & leases) >= MIN_KEYLESS_LEASES
-
-
-def list_keyless_clients(report: Report, *states: SessionState) -> list[Client]:
-    """Return the processes that have several keyless sessions in these states, most first."""
-    leases = select_keyless(report, *states)
-    clients = (it for it in merge_clients(report) if _has_several(it, leases))
-    return sorted(clients, key=lambda client: -len(client.leases & leases))
-
-
-def has_dropped_sessions(report: Report) -> bool:
-    """Return whether a process leaks sessions by dropping them, even without a finding."""
-    dropped = select_keyless(report, SessionState.DROPPED)
-    return bool(dropped) and any(_has_several(it, dropped) for it in list_leaking_clients(report))
-
-
-def list_leaking_clients(report: Report) -> list[Client]:
-    """
-    Return the processes that leak keyless sessions, most leases first.
-
-    A pool can be of any size, and can grow, so only dropped or abandoned sessions count. Even those
-    may belong to workers that keep only lease IDs. So the program, in any replica, must also have
-    left one behind at a mutex, which needs the Session itself, or be adding them continuously.
-    """
-    leaked, queued = select_keyless(report, SessionState.DROPPED), set[LeaseId]()
-    for it in (it for it in report.sessions if it.session_state is not SessionState.KEPT):
-        if it.is_abandoned or (it.gave_up_on and (it.is_new or it.trace.lease_id in leaked)):
-            queued.add(it.trace.lease_id)
-    leaked |= queued
-    locks = (it.lock for it in report.flagged_locks if it.session_state is SessionState.DROPPED)
-    queued.update(lock.holder.lease_id for lock in locks if lock.holder)
-    leaks = (it for it in report.session_verdicts if it.confidence is not Confidence.POSSIBLE)
-    added = leaked & {*it.leases for it in leaks if it.kind in SESSION_LEAKS}
-    seen = (it for it in merge_clients(report) if it.leases & queued or _has_several(it, added))
-    programs, clients = {it.program for it in seen}, list_keyless_clients(report, *SessionState)
-    return [it for it in clients if it.program in programs and _has_several(it, leaked)]
-
-
-def list_leaking_pids(report: Report) -> list[int]:
-    """Return the local processes whose leaked sessions `revoke --sessions --pid` would offer."""
-    offered = select_keyless(report, SessionState.DROPPED, SessionState.NOT_KNOWN)
-    processes = filter(None, (client.local for client in list_leaking_clients(report)))
-    return [process.pid for process in processes if process.leases & offered]
+    sessions = report.sessions if has_searched(report) else ()
+    return {session.trace.lease_id for session in sessions if session.session_state in states}
 
 
 def are_sessions_traced(report: Report) -> bool:

@@ -5,8 +5,10 @@ from typing import NamedTuple
 
 from lockdoctor.core.evidence.process_data import LogLocation, SessionState
 from lockdoctor.core.evidence.processes import KeptAliveFrom, WrittenFrom
+from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.candidates import list_candidates
 from lockdoctor.output.messages.clients import (
     Client,
@@ -18,7 +20,6 @@ from lockdoctor.output.messages.findings import name_some
 from lockdoctor.output.messages.holder import (
     has_searched,
     list_keyless_clients,
-    list_leaking_clients,
     name_seen_holder,
     select_keyless,
 )
@@ -86,18 +87,12 @@ def _find_address(finding: Finding) -> str:
     return next(iter(addresses), "")
 
 
-def describe_keyless_processes(report: Report) -> str:
-    """Name the processes that leak sessions, or else all that have several; "" if none is known."""
-    keyless = select_keyless(report, *SessionState)
-    dropped = select_keyless(report, SessionState.DROPPED)
-    leaking = list_leaking_clients(report)
-    clients = leaking or list_keyless_clients(report, *SessionState)
-    has_dropped = bool(leaking) and all(dropped & client.leases for client in leaking)
-
-    def describe(client: Client) -> str:
-        own, own_dropped = len(keyless & client.leases), len(dropped & client.leases)
-        number = f"{own_dropped:,} of {own:,} dropped" if own_dropped else f"{own:,}"
-        return f"{name_briefly(client)} ({f'{own_dropped:,}' if has_dropped else number})"
-
-    verb = "Dropped" if has_dropped else "Kept alive"
-    return f"{verb} by {name_some(clients, describe)}." if clients else ""
+def describe_keyless_processes(report: Report, leak: Verdict) -> str:
+    """Name the processes that leak sessions, and the others that may; "" if none is known."""
+    keyless, leaked = select_keyless(report, *SessionState), find_leaked_sessions(report)
+    names: dict[str, list[str]] = {}
+    for client in list_keyless_clients(report, leak):
+        dropped = leaked.get(client.local.pid) if client.local else None
+        name = f"{name_briefly(client)} ({len(dropped or client.leases & keyless):,})"
+        names.setdefault("Dropped" if dropped else "Kept alive", []).append(name)
+    return " ".join(f"{verb} by {name_some(own, str)}." for verb, own in names.items())

@@ -6,6 +6,7 @@ Each is one command for all the locks. None plans what to free, since `revoke` a
 
 from collections.abc import Sequence
 
+from lockdoctor.core.model.verdict import SESSION_LEAKS
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
@@ -17,7 +18,6 @@ from lockdoctor.output.messages.finding_steps import (
     trace_sessions,
 )
 from lockdoctor.output.messages.groups import Group, has_session_leak
-from lockdoctor.output.messages.holder import has_dropped_sessions
 from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
 from lockdoctor.output.messages.search_steps import look_closer
 from lockdoctor.output.messages.situations import PROVEN, RELEASABLE, Situation
@@ -34,8 +34,10 @@ def list_incident_steps(groups: Sequence[Group], report: Report) -> list[Step]:
     """Return up to four steps. The first may be followed by one for py-spy or jcmd."""
     prefixes = list_repeated_prefixes(report)
     leaks = has_session_leak(report) or may_be_leaked_sessions(report)
-    sessions = end_sessions(report) if leaks or has_dropped_sessions(report) else []
+    sessions = end_sessions(report) if has_session_leak(report) else []
     holds = [Finding(lock.verdict, lock) for lock in report.flagged_locks]
+    # With a session leak, the search must repeat the scan: `show LOCK` reads no keyless lease.
+    holds += (found for found in report.located_findings if found.verdict.kind in SESSION_LEAKS)
     is_worth_it = any(group.situation not in NEEDS_NO_SEARCH for group in groups)
     look = look_closer(holds, report) if is_worth_it else []
     if leaks and not (look or sessions):

@@ -1,11 +1,21 @@
-"""The note for a cluster that has many keyless leases, but no proven session leak."""
+"""What to say of keyless leases that are no finding, or that no step ends."""
 
 from collections import Counter
 
+from lockdoctor.core.evidence.keys import SessionsIdle
+from lockdoctor.core.evidence.process_data import MIN_KEYLESS_LEASES, SessionState
 from lockdoctor.core.formatting import count, duration
 from lockdoctor.core.locks.locks import Kind, Recipe
-from lockdoctor.core.model.verdict import SESSION_VERDICTS, VerdictKind
+from lockdoctor.core.model.verdict import (
+    RESTART_COST,
+    SESSION_VERDICTS,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.memory_rules import find_leaked_sessions
+from lockdoctor.output.messages.holder import STILL_IN_PROGRAM, list_keyless_clients
 
 MIN_KEYLESS_TO_NOTE = 10
 """Fewer keyless leases than this are normal, since a session is keyless between two holds."""
@@ -45,6 +55,38 @@ def summarize_keyless_leases(report: Report) -> str:
             return f"{text}. Their number has not grown in {span}."
         text += f", up by {added:,} in {span}"
     return f"{text}. A count that keeps growing is a session leak."
+
+
+def advise_on_sessions(leak: Verdict, report: Report) -> str:
+    """Say what to do about a session leak on this host that gets no step; "" for any other."""
+    processes = filter(None, (client.local for client in list_keyless_clients(report, leak)))
+    process = next(processes, None)
+    if process is None or find_leaked_sessions(report):
+        return ""
+    if first_evidence([leak], SessionsIdle):
+        return "They are over max_idle_session, so `revoke --sessions` ends them."
+    states = [process.get_session_state(lease) for lease in process.leases & {*leak.leases}]
+    # A leak that grows always has new sessions, so the older ones decide.
+    kept_count = sum(state in STILL_IN_PROGRAM for state in states)
+    if kept_count >= MIN_KEYLESS_LEASES or 0 < kept_count == len(states):
+        return (
+            "The program still has them, as a pool would. If they have leaked, restart it,"
+            f" {RESTART_COST}, or set max_idle_session so that `revoke --sessions` ends them."
+        )
+    if SessionState.TOO_NEW in states:
+        return "They are too new to tell whether they were dropped. Scan again in two minutes."
+    if not process.is_go:  # `revoke --pid` finds only a Go client's leases
+        return (
+            "Only a Go process shows whether it still uses them. If they have leaked, restart it,"
+            f" {RESTART_COST}, or run `revoke --sessions`, which asks about the whole cluster's."
+        )
+    why = "no Session of theirs could be read"  # any cause is on the "Not read" line
+    if process.has_never_collected:
+        why = "Go's collector has never run in the process"
+    return (
+        f"They may be in use: {why}. If you know which process leaks, `revoke --sessions --pid PID`"
+        " ends its sessions."
+    )
 
 
 def _describe_ttl(report: Report) -> str:

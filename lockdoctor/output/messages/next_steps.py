@@ -17,7 +17,6 @@ from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import Block, list_blocks
 from lockdoctor.output.messages.finding_steps import (
-    end_sessions,
     find_limit_time,
     inspect_step,
     scan_at_limit,
@@ -26,7 +25,6 @@ from lockdoctor.output.messages.finding_steps import (
     unknown_key_step,
 )
 from lockdoctor.output.messages.groups import group_locks, has_several_findings
-from lockdoctor.output.messages.holder import has_dropped_sessions
 from lockdoctor.output.messages.incident_steps import list_incident_steps
 from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
 from lockdoctor.output.messages.resolved import list_unused_locks
@@ -70,9 +68,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         steps += islice(_steps_without_findings(report), 1)
         others = blocks[0].steps if blocks else []
     # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
-    # remain, and only a note or their Holder line reports them.
-    if may_be_leaked_sessions(report) or has_dropped_sessions(report):
-        others = [*others, *(end_sessions(report) or trace_sessions(report))]
+    # remain, and only a note reports them until their process is read.
+    if may_be_leaked_sessions(report):
+        others = [*others, *trace_sessions(report)]
     known = {step.command for step in steps}
     # After a lock's steps, "Find the process" would mean the lock's holder.
     others = [

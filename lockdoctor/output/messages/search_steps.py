@@ -158,19 +158,21 @@ def dump_stacks(report: Report) -> Step | None:
     for process in _list_processes(report):
         label, pid = f"See pid {process.pid}'s stacks", process.pid
         if process.is_cpython:
-            return Step(label, f"py-spy dump --nonblocking --pid {pid}", purpose=Purpose.DUMP)
+            note = "omits waiting asyncio tasks and green threads"
+            return Step(label, f"py-spy dump --nonblocking --pid {pid}", note, purpose=Purpose.DUMP)
         if process.program == "java":
             return Step(label, f"jcmd {pid} Thread.print", "pauses it", purpose=Purpose.DUMP)
     return None
 
 
 def _read_stacks(report: Report, rerun: Rerun) -> Step | None:
-    """Return the step that tries the ports of all Go processes, since any port may serve pprof."""
+    """Return the step that tries pprof on all ports of the Go processes that could not be read."""
     user_flags = report.user_flags
     # Keep the endpoints that answered, or two steps would lead to each other.
     names = {dump.name for dump in report.processes}
     read = [it for it in user_flags.pprof if it.partition("=")[0].removeprefix("http://") in names]
-    unread = (it for it in _list_processes(report) if not _has_dump_from_port(it, report))
+    unread = (process for process in _list_processes(report) if process.why_unread)
+    unread = (process for process in unread if not _has_dump_from_port(process, report))
     listeners = [*process.pprof_listeners for process in unread]
     reachable = [f"{it.host}:{it.port}" for it in listeners if it.host]
     # Only the user knows the address of a process in another network namespace.

@@ -14,6 +14,7 @@ from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, StackBasis
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.core.rules.memory_rules import add_memory_findings
 from lockdoctor.output.html.page import render_overview
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.processes.correlate import add_local_evidence
@@ -69,7 +70,15 @@ _PLANT_CODE = {
     b"bins": (ListedPlace("mixer/tasks.go", 20, "perform", "passes the name to with"),),
     b"ovens": (ListedPlace("kiln/fire.py", 26, "preheat", "passes the name to take"),),
 }
+_UNREAD = {
+    "why_unread": "some of its memory is swapped out",
+    "pprof_listeners": (Listener(6060, "[::1]"),),
+}
 _FRAMES = CodePlace("mixer/silo.go", 55, "outload"), CodePlace("mixer/tasks.go", 22, "perform")
+
+
+def _search(report: Report, processes: tuple[LocalProcess, ...]) -> Report:
+    return add_memory_findings(add_local_evidence(report, ProcessData(local=processes)), Policy())
 
 
 @cache
@@ -91,7 +100,7 @@ def searched_plant() -> Report:
     states = frozendict.fromkeys(dropped, SessionState.DROPPED)
     processes = (
         go(376, "intake", dropped | leases("orders/9"), sessions=states),
-        go(451, "mixer", leases("bins/4", "belts/1"), pprof_listeners=(Listener(6060, "[::1]"),)),
+        go(451, "mixer", leases("bins/4", "belts/1"), **_UNREAD),
         go(437, "mixer", leases("bins/12", "belts/2")),
         LocalProcess(
             pid=512,
@@ -110,7 +119,7 @@ def searched_plant() -> Report:
     stacks = (ListedStack(_FRAMES, StackBasis.FUNCTION),)
     code[locks["bins/12"].id] = replace(code[locks["bins/12"].id], stacks=stacks)
     return replace(
-        add_local_evidence(report, ProcessData(local=processes)),
+        _search(report, processes),
         user_flags=UserFlags(has_local=True, is_in_project=True, source="."),
         source_root=".",
         lock_code=code,
@@ -131,14 +140,14 @@ def _beside_idle_sessions(cluster: FakeCluster, held: int, idle: int) -> None:
 
 
 def few_dropped_sessions(held: int, idle: int) -> Report:
-    """Four of the old, idle sessions were dropped, as by workers that keep only their lease IDs."""
+    """Four of the old, idle sessions were dropped, and nothing is known of the others."""
     report = sampled(partial(_beside_idle_sessions, held=held, idle=idle), b"/plant/")
     keyless = [session.trace.lease_id for session in report.sessions]
     states = frozendict.fromkeys(keyless[:4], SessionState.DROPPED)
     intake = LocalProcess(
         pid=376, program="intake", user="app", leases=frozenset(keyless), sessions=states
     )
-    return add_local_evidence(report, ProcessData(local=(intake,)))
+    return _search(report, (intake,))
 
 
 def deep_in_a_repository() -> Report:

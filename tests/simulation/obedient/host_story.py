@@ -68,8 +68,8 @@ class Handler(Service):
 class HostStory:
     """The user pastes every `revoke` and every search for processes, and then scans again."""
 
-    def __init__(self, seed: int, *, drops_pool: bool = False) -> None:
-        """With `drops_pool`, the healthy pool keeps only the IDs of its sessions' leases."""
+    def __init__(self, seed: int, *, pool_state: SessionState = SessionState.KEPT) -> None:
+        """`pool_state` is what memory shows of the healthy pool's sessions."""
         self.shift = Shift()
         self._variant = variant = VARIANTS[seed % len(VARIANTS)]
         self._truth = truth = Truth(START)
@@ -90,7 +90,7 @@ class HostStory:
             truth, f"{PREFIX}locks/wallet", 0.5, 7.0, replicas=1, session=open_session(truth)
         )
         pool, idle = [open_session(truth) for _ in range(POOL_SIZE)], open_session(truth)
-        self._kept_by_id = {session.id for session in pool if drops_pool}
+        self._pool, self._pool_state = {session.id for session in pool}, pool_state
         self._processes = {
             **{pid: ("accounts", handler.sessions) for pid, handler in self._handlers.items()},
             **{pid: ("roster", [job.session]) for pid, job in enumerate(self._jobs, 411)},
@@ -138,8 +138,9 @@ class HostStory:
 
     def _collect(self, session: LeaseLife) -> SessionState:
         """Return what Go's collector finds, in a busy service where it has just run."""
-        is_dropped = session.forgotten_at < math.inf or session.id in self._kept_by_id
-        return SessionState.DROPPED if is_dropped else SessionState.KEPT
+        if session.forgotten_at < math.inf:
+            return SessionState.DROPPED
+        return self._pool_state if session.id in self._pool else SessionState.KEPT
 
     def _start_services(self) -> None:
         truth = self._truth

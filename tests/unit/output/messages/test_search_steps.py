@@ -20,6 +20,7 @@ from tests.support.processes.http_server import serving_paths
 
 LOCAL = UserFlags(has_local=True, is_in_project=True)
 ONE_PORT = (Listener(6060, "127.0.0.1"),)
+WHY_UNREAD = "it was built with Go 1.28, which is not tested"
 
 
 def a_lock(lease):
@@ -30,7 +31,12 @@ def a_lock(lease):
 def go(lease, listeners=ONE_PORT):
     leases = frozenset({lease})
     return LocalProcess(
-        pid=lease, program="shop", user="u", leases=leases, pprof_listeners=listeners
+        pid=lease,
+        program="shop",
+        user="u",
+        leases=leases,
+        pprof_listeners=listeners,
+        why_unread=WHY_UNREAD,
     )
 
 
@@ -57,6 +63,7 @@ def stack_steps(report):
         (other(7, "pypy3"), []),
         (replace(other(7, "python3"), is_proxy=True), []),
         (go(7, listeners=()), []),
+        (replace(go(7), why_unread=""), []),
     ],
 )
 def test_step_depends_on_the_holders_language(process, commands):
@@ -91,12 +98,28 @@ def test_holders_share_one_step_that_names_each_port_once():
     assert step.command.split(" --pprof ")[1:] == [f"127.0.0.1:{port}" for port in (6060, 7, 8, 9)]
 
 
+def test_processes_that_could_not_be_read_share_one_line_for_each_cause():
+    swapped = replace(go(9), why_unread="some of its memory is swapped out")
+    report = report_with(go(7), go(8), swapped, replace(go(10), why_unread=""))
+
+    first, second = describe_source_gaps(report)
+
+    assert ("(pid 7)" in first, "(pid 8)" in first, WHY_UNREAD in first) == (True, True, True)
+    assert ("(pid 9)" in second, "swapped" in second) == (True, True)
+
+
+def test_py_spy_step_says_what_it_omits():
+    (step,) = stack_steps(report_with(other(7, "python3")))
+
+    assert ("asyncio tasks" in step.note, "green threads" in step.note) == (True, True)
+
+
 def test_ports_without_pprof_share_one_line():
     with serving_paths({}) as first, serving_paths({}) as second:
         ports = (f"127.0.0.1:{first.port}", f"127.0.0.1:{second.port}")
         source = PprofProcesses(list(map(parse_target, ports)), None, SystemClock())
         gaps = asyncio.run(source.poll(is_last=True)).coverage_gaps
-    report = report_with(go(7), user_flags=replace(LOCAL, pprof=ports), coverage_gaps=gaps)
+    report = report_with(user_flags=replace(LOCAL, pprof=ports), coverage_gaps=gaps)
 
     (line,) = describe_source_gaps(report)
 

@@ -77,14 +77,12 @@ def tenants(cluster, leaked=5):
     [incidents.mutex_leader, leader_whose_standbys_retry, one_patient_waiter],
     ids=lambda program: program.__name__,
 )
-def test_steps_are_the_same_beside_another_services_session_leak(program):
-    alone = sampled(program, b"/leader/")
+def test_lock_is_not_blamed_for_another_services_session_leak(program):
     beside = sampled(together(program, incidents.per_request_leak), b"/leader/")
 
     assert any(verdict.is_finding for verdict in beside.session_verdicts)
-    *for_lock, for_sessions = next_steps(beside)
-    assert for_lock == next_steps(alone)
-    assert for_sessions.command == "lockdoctor scan /leader/ --local"
+    search, *_, declare = (step.command for step in next_steps(beside))
+    assert (search, declare) == ("lockdoctor scan /leader/ --local", "lockdoctor init /leader/")
     assert offers_a_leader(beside)
     (leak,) = (finding for finding in beside.located_findings if finding.lock is None)
     assert "Nothing ties them to /leader/" in finding_text(leak, beside)
@@ -106,13 +104,7 @@ def test_healthy_lock_stays_ok_beside_another_services_session_leak():
 def test_lock_whose_waiters_leak_sessions_may_still_be_healthy():
     report = sampled(incidents.per_request_leak)
 
-    assert labels(report) == [
-        "Find the holder",
-        "If it has leaked",
-        "If it is healthy",
-        "Trace the sessions",
-    ]
-    assert next_steps(report)[1].note == "the next holder may leak too"
+    assert labels(report) == ["Find the holders", "Free what is stuck", "Declare healthy holds"]
     assert not offers_a_leader(report)
 
 

@@ -138,7 +138,7 @@ def test_leaders_and_waiters_are_not_offered():
 
 def test_finding_without_a_lock_hides_no_leak():
     assert offered(a_leak("a"), a_leak("b"), group_verdicts=(PILE_UP,)) == [EACH]
-    assert offered(a_leak("a"), group_verdicts=(PILE_UP,)) == ["/l/a"]
+    assert offered(a_leak("a"), group_verdicts=(PILE_UP,)) == [EACH]
 
 
 @pytest.mark.parametrize(

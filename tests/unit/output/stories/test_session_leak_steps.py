@@ -1,14 +1,12 @@
 """A session leak always has a step, and none of them ends a session of another process."""
 
+import re
 from functools import partial
-from itertools import islice
 
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.process_data import LocalProcess
-from lockdoctor.core.report.findings import Finding
-from lockdoctor.output.messages.holder import holder_lines
+from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.output.messages.next_steps import next_steps
 from tests.golden.approved import incidents
 from tests.golden.approved.incidents import sampled, take
@@ -28,24 +26,6 @@ def leak_beside(other_locks):
     return sampled(play)
 
 
-def searched(report, **lease_counts):
-    """Return the report after --local, in which pid 1, 2, ... left so many sessions open."""
-    (leak,) = report.session_verdicts
-    keyless = tuple(
-        session.trace.lease_id
-        for session in report.sessions
-        if session.is_new and session.gave_up_on
-    )
-    leases = iter(keyless)
-    processes = (
-        LocalProcess(pid=pid, program=name, user="app", leases=frozenset(islice(leases, kept)))
-        for pid, (name, kept) in enumerate(lease_counts.items(), 1)
-    )
-    # A finding that is only possible lists just the newest leases.
-    report = replace(report, session_verdicts=(replace(leak, leases=keyless[:1]),))
-    return replace(report, local_processes=tuple(processes))
-
-
 def commands(report):
     return [step.command for step in next_steps(report)]
 
@@ -58,21 +38,29 @@ def test_unknown_process_is_searched_for_once_whatever_else_is_reported(other_lo
     assert not any("--sessions" in step for step in steps)
 
 
-def test_one_step_names_each_process_that_left_three_sessions_open():
-    report = searched(leak_beside([]), replica=2, orders=3, billing=5)
+def test_one_step_names_each_process_that_dropped_three_sessions(incident, monkeypatch):
+    host = FakeHost(monkeypatch)
+    for pid, session_count in {401: 2, 402: 3, 403: 5}.items():
+        leases = [incident.cluster.session(15) for _ in range(session_count)]
+        host.keep_alive(pid, leases, SessionState.DROPPED)
 
-    assert [step for step in commands(report) if "--sessions" in step] == [
-        "lockdoctor revoke --prefix /my-lock/ --sessions --pid 3 --pid 2"
+    screen = incident.run("scan /jobs/ --local")
+
+    assert revoke_steps(screen) == [
+        "lockdoctor revoke --prefix /jobs/ --sessions --pid 403 --pid 402"
     ]
-    named = holder_lines(Finding(report.session_verdicts[0], None), report)
-    assert [line.text.split()[0] for line in named] == ["billing", "orders"]
+    assert re.findall(r"Holder: +(\w+)", screen) == ["app403", "app402"]
 
 
 @pytest.mark.parametrize("is_leak_here", [True, False])
 def test_pool_of_another_service_gets_no_step_and_is_no_holder(incident, monkeypatch, is_leak_here):
     cluster, host = incident.cluster, FakeHost(monkeypatch)
     host.keep_alive(500, [cluster.session(15) for _ in range(4)])
-    leak_requests(incident, 20, lambda lease: host.keep_alive(409, [lease] * is_leak_here))
+
+    def drop(lease):
+        host.keep_alive(409, [lease] * is_leak_here, SessionState.DROPPED)
+
+    leak_requests(incident, 20, drop)
 
     first = incident.run("scan /jobs/")
     follow_up = incident.run("scan /jobs/ --local")
@@ -94,28 +82,6 @@ def test_note_on_keyless_leases_has_a_step_beside_other_findings(incident, sessi
 
     assert ("keyless leases" in screen) is has_step
     assert ("lockdoctor scan /jobs/ --local" in screen) is has_step
-
-
-@pytest.mark.parametrize(
-    ("session_count", "is_abandoned", "has_step"),
-    [(9, True, False), (10, True, True), (10, False, False)],
-)
-def test_sessions_that_only_a_note_counts_have_a_step_if_waiters_left_them_open(
-    session_count, is_abandoned, has_step
-):
-    report = sampled(lambda cluster: [cluster.session(15) for _ in range(session_count)])
-    report = replace(
-        report, sessions=tuple(replace(it, is_abandoned=is_abandoned) for it in report.sessions)
-    )
-    leases = frozenset(session.trace.lease_id for session in report.sessions)
-    process = LocalProcess(pid=7, program="orders", user="app", leases=leases)
-
-    steps = commands(replace(report, local_processes=(process,)))
-
-    assert not report.findings
-    assert ("lockdoctor revoke --prefix /my-lock/ --sessions --pid 7" in steps) is has_step
-    assert "lockdoctor help processes" not in steps
-    assert not any("--sessions" in step for step in commands(report))
 
 
 def test_process_that_only_a_dump_names_is_searched_for_its_pid():

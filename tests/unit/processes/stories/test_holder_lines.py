@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, CreatorState, StillRunning
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
-from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies, SessionState
 from lockdoctor.core.evidence.processes import (
     KeptAliveBy,
     KeptAliveFrom,
@@ -63,9 +63,9 @@ def with_evidence(*evidence, report=REPORT):
     return replace(report, lock_groups=(lock,))
 
 
-def abandoned(*leases):
-    """Return the keyless leases, of which these were left open by waiters that gave up."""
-    return tuple(replace(it, is_abandoned=it.trace.lease_id in leases) for it in REPORT.sessions)
+def dropping(*leases):
+    """Return a process that has dropped the sessions of these leases."""
+    return process(3, *leases, sessions=frozendict.fromkeys(leases, SessionState.DROPPED))
 
 
 def is_known(report):
@@ -267,8 +267,8 @@ def test_fix_beside_other_places_is_a_condition_unless_a_stack_confirms_it(creat
 def test_fix_for_a_session_leak_asks_for_a_restart_only_if_no_step_ends_it(kept, needs_restart):
     leak = replace(LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=(*KEYLESS[:2],))
     (code,) = with_code_lists(with_evidence(leaking_code())).lock_code.values()
-    report = a_report(sessions=abandoned(*KEYLESS), session_verdicts=(leak,))
-    report = replace(with_local(process(3, *KEYLESS[:kept]), report=report), session_code=code)
+    report = a_report(sessions=REPORT.sessions, session_verdicts=(leak,))
+    report = replace(with_local(dropping(*KEYLESS[:kept]), report=report), session_code=code)
 
     assert ("restart" in dict(lines(report))["Fix"]) is needs_restart
     assert any("--sessions" in step.command for step in next_steps(report)) is not needs_restart
@@ -310,14 +310,14 @@ def test_hostile_names_are_escaped_and_never_become_a_command():
     assert all(text.isprintable() for _, text in lines(report) + lines(named))
 
 
-@pytest.mark.parametrize(("gained_count", "label"), [(2, "Candidates"), (3, "Holder")])
-def test_only_a_process_that_gained_three_is_the_holder_of_a_session_leak(gained_count, label):
+@pytest.mark.parametrize(("dropped_count", "label"), [(2, "Candidates"), (3, "Holder")])
+def test_only_a_process_that_dropped_three_is_the_holder_of_a_session_leak(dropped_count, label):
     leak = replace(
         LOCK.verdict, kind=VerdictKind.LEAKED_SESSION, lock=None, leases=tuple(KEYLESS[:2])
     )
-    report = a_report(sessions=abandoned(*KEYLESS[:gained_count]), session_verdicts=(leak,))
+    report = a_report(sessions=REPORT.sessions, session_verdicts=(leak,))
 
-    searched = with_local(process(3, *KEYLESS[:4]), report=report)
+    searched = with_local(dropping(*KEYLESS[:dropped_count]), report=report)
 
     assert (lines(searched)[0][0], is_known(searched)) == (label, label == "Holder")
     assert not is_known(with_local(process(3, *KEYLESS[2:4]), report=report))

@@ -15,7 +15,7 @@ from tests.support.fakes.host import FakeHost
 
 DROPPED, KEPT = SessionState.DROPPED, SessionState.KEPT
 PID, OTHER_PID = 409, 410
-FACT = "has dropped the Session, so it cannot call Unlock or Close."
+STATE = "Session dropped."
 SESSIONS = f"revoke --sessions -p /l/ --pid {PID}"
 
 
@@ -39,10 +39,6 @@ def compact(incident):
     incident.cluster.compact()
 
 
-def list_session_steps(screen):
-    return [step for step in revoke_steps(screen) if "--sessions" in step]
-
-
 # A lock
 
 
@@ -51,7 +47,7 @@ def list_session_steps(screen):
 def test_only_a_dropped_session_gets_a_line(incident, host, command, state):
     hold(incident, host, state)
 
-    assert unwrapped(incident.run(f"{command} --local")).count(FACT) == (state is DROPPED)
+    assert unwrapped(incident.run(f"{command} --local")).count(STATE) == (state is DROPPED)
 
 
 def test_dropped_session_is_evidence_that_changes_no_verdict(incident, host):
@@ -86,7 +82,7 @@ def test_lease_of_two_processes_is_dropped_only_if_both_dropped_it(
 ):
     host.keep_alive(OTHER_PID, [hold(incident, host, DROPPED)], other)
 
-    assert (FACT in unwrapped(incident.run("scan /l/ --local"))) is is_dropped
+    assert (STATE in unwrapped(incident.run("scan /l/ --local"))) is is_dropped
 
 
 @pytest.mark.parametrize("search", ["--local", f"--pid {PID}"])
@@ -202,67 +198,6 @@ def test_plan_that_spares_a_kept_id_tells_a_script_to_do_the_same(incident, host
 
 
 # Keyless leases
-
-
-def each_second(incident, action, times=19):
-    for second in range(1, times + 1):
-        incident.cluster.at(incident.cluster.now + second, action)
-
-
-def request(incident, host, state, *, gives_up):
-    """Open a session for one attempt on a lock, and never close it."""
-    name = "/l/job" if gives_up else "/l/free"
-    (lease,) = host.keep_alive(PID, [incident.lock(name)], state)
-    end = partial(incident.unlock, name, lease)
-    incident.cluster.at(incident.cluster.now + (2 if gives_up else 0.5), end)
-
-
-@pytest.mark.parametrize(("state", "added"), [(SessionState.ID_KEPT, 19), (KEPT, 19), (None, 19)])
-def test_pool_or_workers_that_keep_only_lease_ids_get_no_step(incident, host, state, added):
-    incident.lock("/l/job")  # so that the scan lasts
-    open_sessions(incident, host, 55, state)
-    each_second(incident, partial(open_sessions, incident, host, 1, state), added)
-
-    screen = incident.run("scan /l/ --local")
-
-    assert (str(PID) in screen, list_session_steps(screen)) == (True, [])
-
-
-@pytest.mark.parametrize(
-    ("state", "gives_up", "has_step"),
-    [
-        (DROPPED, True, True),
-        (DROPPED, False, True),  # Unlock without Close
-        (None, True, True),  # any language
-        (None, False, False),  # a pool that has grown since Go's last collection
-        (KEPT, True, False),
-        (KEPT, False, False),
-    ],
-)
-def test_sessions_that_are_left_after_one_use(incident, host, state, gives_up, has_step):
-    incident.lock("/l/job")
-    each_second(incident, partial(request, incident, host, state, gives_up=gives_up))
-
-    assert bool(list_session_steps(incident.run("scan /l/ --local"))) is has_step
-
-
-@pytest.mark.parametrize(("dropped_count", "has_step"), [(2, False), (3, True)])
-def test_dropped_lock_gives_three_old_sessions_their_step(incident, host, dropped_count, has_step):
-    hold(incident, host, DROPPED)
-    open_sessions(incident, host, dropped_count, DROPPED)
-
-    assert bool(list_session_steps(incident.run("scan /l/ --local"))) is has_step
-
-
-def test_step_names_no_other_program_that_drops_sessions(incident, host):
-    incident.lock("/l/job")
-    each_second(incident, partial(request, incident, host, DROPPED, gives_up=True))
-    open_sessions(incident, host, 12, DROPPED, OTHER_PID)  # standbys that keep only lease IDs
-
-    screen = incident.run("scan /l/ --local")
-
-    assert list_session_steps(screen) == [f"lockdoctor revoke --prefix /l/ --sessions --pid {PID}"]
-    assert str(OTHER_PID) not in screen
 
 
 @pytest.mark.parametrize("flags", ["", "--force"])
