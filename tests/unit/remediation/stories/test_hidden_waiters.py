@@ -62,8 +62,8 @@ def test_waiter_count_is_unknown_for_a_vitess_lock_that_shows_none(incident, nam
     plan = incident.run(f"revoke {name} --force --plan plan.json")
     saved = incident.run("revoke --from-plan plan.json")
 
-    assert f" {cell}  1 key" in plan
-    assert f" {waiters or '?'}  1 key" in saved
+    assert f" {cell}  lease and 1 key" in plan
+    assert f" {waiters or '?'}  lease and 1 key" in saved
 
 
 def test_next_holder_is_reported_as_a_possible_waiter() -> None:
