@@ -39,7 +39,7 @@ from lockdoctor.source.by_lint.session_map import CallerSite, SessionMap
 from lockdoctor.source.by_lint.trace import CodeAnswer
 from lockdoctor.source.code_search import CodeSearch, WantedLock
 from lockdoctor.source.stacks import add_stacks
-from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
+from lockdoctor.source.tree import NO_LIMIT, Holder, RunLimit, SourceTree
 
 _LINT_OUT_OF_TIME = CoverageGap(
     what=SourcePart("--source"),
@@ -101,6 +101,13 @@ class Source:
             for lock in report.all_locks
             if lock.lock.id in listed_ids
         ]
+        leaker, sessions = self._find_leaker(report), report.session_code
+        sessions = sessions.with_places(
+            place for place in sessions.places if leaker.may_contain(place.file)
+        )
+        if all(place.function != sessions.fixed_function for place in sessions.places):
+            sessions = replace(sessions, fix="")
+        report = replace(report, session_code=sessions)
         languages = _list_leaking_languages(report)
         search = CodeSearch(self._path, self._sessions or SessionMap(), limit)
         gaps = (*report.coverage_gaps, *self._gaps)
@@ -117,14 +124,23 @@ class Source:
         if self._owners and report.processes:
             # After a lost lock, a stack would be the next holder's.
             lists = add_stacks(selected, lists, self._owners)
-        sessions = report.session_code
+        grants = (place for place in found.grants if leaker.may_contain(place.file))
         return replace(
             report,
             lock_groups=tuple(locks),
             lock_code=lists,
-            session_code=sessions.with_places([*sessions.places, *found.grants]),
+            session_code=sessions.with_places([*sessions.places, *grants]),
             coverage_gaps=(*report.coverage_gaps, *found.gaps),
         )
+
+    def _find_leaker(self, report: Report) -> Holder:
+        """Rule out the packages that none of the processes with leaked sessions contains."""
+        verdicts = (verdict for verdict in report.session_verdicts if verdict.kind in SESSION_LEAKS)
+        leases = [lease for verdict in verdicts for lease in verdict.leases]
+        if not (self._owners and leases):
+            return Holder()
+        foreign = set(map(self._owners.list_foreign_packages, leases))
+        return Holder(foreign_packages=frozenset.intersection(*foreign))
 
     def _describe_lock(
         self, lock: LockReport, verdict: Verdict | None, report: Report

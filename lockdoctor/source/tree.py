@@ -43,7 +43,7 @@ class Holder(NamedTuple):
     script: str = ""
     """Its script, module or main class, such as `jobs.py`, `app.jobs` or `com.acme.Jobs`."""
     foreign_packages: frozenset[str] = frozenset()
-    """The directories of the Go packages that only the source's other programs import."""
+    """The directories of the source's Go packages that are not a part of it."""
 
     def may_contain(self, path: str) -> bool:
         """Return whether a file can be a part of the holder's program."""

@@ -73,10 +73,9 @@ def find_holder(lock: LockReport, report: Report, owners: Owners | None) -> Hold
     """Return the holder's language and program, as far as any run has found its process."""
     lease = lock.lock.keys[0].lease_id if lock.lock.keys else NO_LEASE
     holder = _identify_process(lease, report)
-    owner = owners.find(lease) if owners else None
-    if owners and owner and isinstance(program := owners.match_program(owner), Program):
-        return holder._replace(foreign_packages=program.foreign_packages)
-    return holder
+    if owners is None:
+        return holder
+    return holder._replace(foreign_packages=owners.list_foreign_packages(lease))
 
 
 def _identify_process(lease: LeaseId, report: Report) -> Holder:

@@ -1,7 +1,7 @@
 """Matches a running program to its source: which files it was built from, and where a stack is."""
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -148,6 +148,40 @@ def match_executable(source: SessionMap, functions: Iterable[Frame]) -> Program 
     declared = (frame for frame in functions if not _is_closure(frame))
     directories = _match_directories(source, declared, agrees)
     return _select_program(source, directories) if directories else CodeDoubt.OTHER_SOURCE
+
+
+def find_foreign_packages(source: SessionMap, functions: Iterable[Frame]) -> frozenset[str]:
+    """
+    Return the directories that an executable was not built from, not even at another revision.
+
+    Lines move between revisions, but most functions keep their names and files.
+    """
+    paths_by_name = defaultdict(list)
+    for path in source.go_paths:
+        paths_by_name[path.rpartition("/")[2]].append(path)
+    own = set[str]()
+    for package in _group_by_package(frame for frame in functions if not _is_closure(frame)):
+        shared = Counter(
+            dirname(path)
+            for frame in package
+            for path in paths_by_name.get(frame.file, ())
+            if _may_declare(source, path, frame)
+        )
+        # Every program has a `main` in a main.go, so one function needs its directory's name too.
+        own.update(
+            directory
+            for directory, count in shared.items()
+            if count > len(package) / 2
+            and (count > 1 or _count_common_suffix(directory, package[0]))
+        )
+    return frozenset(map(dirname, source.go_paths)) - own
+
+
+def _may_declare(source: SessionMap, path: str, frame: Frame) -> bool:
+    if path not in source.files:  # it was not parsed, so only its path can tell
+        return bool(_count_common_suffix(dirname(path), frame))
+    name = _split_name(frame.function)[-1]
+    return any(span.name == name for span in source.files[path].functions)
 
 
 def match_stacks(source: SessionMap, frames: Iterable[Frame]) -> Program | CodeDoubt:

@@ -7,7 +7,12 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.report import Report
 from lockdoctor.processes.local.procfs import read_go_functions
 from lockdoctor.processes.session_states import SessionStates
-from lockdoctor.source.by_lint.locate import Program, match_executable, match_stacks
+from lockdoctor.source.by_lint.locate import (
+    Program,
+    find_foreign_packages,
+    match_executable,
+    match_stacks,
+)
 from lockdoctor.source.by_lint.session_map import SessionMap
 
 
@@ -28,6 +33,7 @@ class Owners:
         self._locals = [it for it in processes if not (it.is_proxy or it.is_etcdctl)]
         self.session_states = SessionStates(processes)
         self._programs: dict[Owner, Program | CodeDoubt] = {}
+        self._foreign: dict[Owner, frozenset[str]] = {}
 
     def is_abandoned(self, lease: LeaseId) -> bool:
         """Return whether etcd's client library, not the user's code, left this lease behind."""
@@ -52,10 +58,21 @@ class Owners:
             self._programs[owner] = self._compare(owner)
         return self._programs[owner]
 
+    def list_foreign_packages(self, lease: LeaseId) -> frozenset[str]:
+        """Return the source's Go directories that a lease's process is known not to contain."""
+        if (owner := self.find(lease)) is None:
+            return frozenset()
+        if isinstance(program := self.match_program(owner), Program):
+            return program.foreign_packages
+        return self._foreign.get(owner, frozenset())
+
     def _compare(self, owner: Owner) -> Program | CodeDoubt:
         # An executable allows a stricter comparison than a dump.
         if owner.pid is not None and (functions := read_go_functions(owner.pid)):
-            return match_executable(self.source, functions)
+            program = match_executable(self.source, functions)
+            if program is CodeDoubt.OTHER_SOURCE:
+                self._foreign[owner] = find_foreign_packages(self.source, functions)
+            return program
         if owner.dump is not None:
             return match_stacks(self.source, self.dumps[owner.dump].counts.waiting_frames)
         return CodeDoubt.NOT_COMPARED

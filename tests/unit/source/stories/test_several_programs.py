@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess
-from tests.support.factories.report_examples import a_leak
+from lockdoctor.core.report.code_list import CodeList
+from tests.support.factories.report_examples import a_leak, leaked_sessions
 from tests.support.factories.reports import a_report
 from tests.support.source import add_source
 
@@ -44,20 +45,20 @@ def write_module(code):
         write(f"internal/{name}/run.go", f"package {name}\n{code}")
 
 
-def list_files(monkeypatch, program, root=Path()):
+def list_files(monkeypatch, program, root=Path(), functions=()):
     """Return the files that a scan lists if `program` holds the lock, built with -trimpath."""
     leak = a_leak(b"/plant/bins/7")
     leases = frozenset({leak.lock.holder.lease_id})
     processes = (
         (LocalProcess(pid=1, program=program, user="app", leases=leases),) if program else ()
     )
-    functions = [
+    functions = functions or [
         Frame("main.main", f"main.go:{FUNCTION_LINE}", f"{MODULE}/cmd/{program}"),
         Frame(f"{program}.Run", f"run.go:{FUNCTION_LINE}", f"{MODULE}/internal/{program}"),
     ]
     monkeypatch.setattr("lockdoctor.source.by_lint.owners.read_go_functions", lambda _: functions)
     report = add_source(root, a_report(leak, local_processes=processes))
-    places = report.lock_code[leak.lock.id].places
+    places = report.lock_code.get(leak.lock.id, CodeList()).places
     return {str(Path(place.file).relative_to(root)) for place in places}
 
 
@@ -75,6 +76,50 @@ def test_every_program_is_listed_if_the_holder_is_unknown(search, monkeypatch):
     write_module(FOUND_BY[search])
 
     assert len(list_files(monkeypatch, None)) == len(PROGRAMS)
+
+
+@pytest.mark.parametrize("search", FOUND_BY)
+def test_program_whose_source_is_elsewhere_gets_no_place(search, monkeypatch):
+    write_module(FOUND_BY[search])
+    functions = [
+        Frame("main.main", "main.go:12", "example.org/depot/cmd/gate"),
+        Frame("example.org/depot/gate.Run", "run.go:9", "example.org/depot/gate"),
+    ]
+
+    assert list_files(monkeypatch, "gate", functions=functions) == set()
+
+
+@pytest.mark.parametrize("search", FOUND_BY)
+@pytest.mark.parametrize("main_directory", [f"{MODULE}/cmd/packer", "/app"])
+def test_another_revision_of_a_program_keeps_its_places(search, main_directory, monkeypatch):
+    write_module(FOUND_BY[search])
+    functions = [
+        Frame("main.main", "main.go:12", main_directory),
+        Frame("packer.Run", "run.go:9", f"{MODULE}/internal/packer"),
+    ]
+
+    assert list_files(monkeypatch, "packer", functions=functions) == {"internal/packer/run.go"}
+
+
+@pytest.mark.parametrize(
+    ("program", "files"), [("packer", {"internal/packer/run.go"}), ("gate", set())]
+)
+def test_session_leak_lists_no_other_programs_sessions(program, files, monkeypatch):
+    write_module(
+        'import "go.etcd.io/etcd/client/v3/concurrency"\nfunc Run(id string) {\n'
+        "\ts, _ := concurrency.NewSession(client)\n\t_ = s.Lease()\n}\n"
+    )
+    leak = leaked_sessions()
+    process = LocalProcess(pid=1, program=program, user="app", leases=frozenset(leak.leases))
+    functions = [
+        Frame("main.main", "main.go:12", f"{MODULE}/cmd/{program}"),
+        Frame(f"{program}.Run", "run.go:9", f"{MODULE}/internal/{program}"),
+    ]
+    monkeypatch.setattr("lockdoctor.source.by_lint.owners.read_go_functions", lambda _: functions)
+
+    report = add_source(Path(), a_report(session_verdicts=(leak,), local_processes=(process,)))
+
+    assert {place.file for place in report.session_code.places} == files
 
 
 def test_package_that_the_holder_imports_indirectly_or_that_no_program_imports_stays(monkeypatch):
