@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.formatting import safe
+from lockdoctor.core.model.verdict import SESSION_LEAKS
 from lockdoctor.core.report.code_list import MAX_SCAN_PLACES, MAX_STACK_FRAMES, ListedPlace, Role
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
@@ -71,6 +72,10 @@ class RowNote(NamedTuple):
     remarks: tuple[str, ...] = ()
     verb: str = "Acquired in"
 
+    def is_whole(self, text: str) -> bool:
+        """Return whether a wording of the note leaves nothing out."""
+        return len(self.places) <= MAX_SCAN_PLACES and text.split() == self.describe().split()
+
     def describe(self, max_lines: int | None = None) -> str:
         """Return as much of the note as fits in some lines, by default all of it."""
         shown = Counter([_Detail.FRAME, _Detail.NAME])
@@ -117,23 +122,23 @@ def _wrap(text: str, max_lines: int | None = None) -> list[str]:
     )
 
 
-def fit_notes(notes: Sequence[RowNote]) -> list[str]:
-    """Word some notes in MAX_ROWS lines. Each gets one line before any gets a second."""
+def fit_notes(notes: Sequence[RowNote], max_lines: int) -> list[str]:
+    """Word some notes in `max_lines` in all. Each gets one line before any gets a second."""
     claims = sorted(
         (line, index)
         for index, note in enumerate(notes)
         for line in range(len(_wrap(note.describe())))
     )
-    granted = Counter(index for _, index in claims[:MAX_ROWS])
+    granted = Counter(index for _, index in claims[:max_lines])
     return [note.describe(granted[index]) for index, note in enumerate(notes)]
 
 
 def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: Report) -> RowNote:
     """Return the note of a row. For several locks, it has only a state that all of them share."""
-    note = RowNote(remarks=tuple(islice(dict.fromkeys(remarks), MAX_ROWS)))
+    state = _find_common_state([lock.holder_state for lock in locks])
+    note = RowNote(state, remarks=tuple(islice(dict.fromkeys(remarks), MAX_ROWS)))
     if not may_have_code(report):
         return note
-    state = _find_common_state([lock.holder_state for lock in locks])
     is_leak = state is not None and state.is_probable_leak
     findings = [Finding(lock.leak or lock.verdict, lock) for lock in locks]
     lists = dict.fromkeys(find_code_list(finding, report).places for finding in findings)
@@ -169,7 +174,7 @@ def _select_places(places: Iterable[ListedPlace], report: Report) -> tuple[Liste
     first: dict[tuple[str, str | int], ListedPlace] = {}
     for place in places:
         first.setdefault((place.file, place.function or place.line), place)
-    best = islice(first.values(), MAX_SCAN_PLACES)
+    best = islice(first.values(), MAX_SCAN_PLACES + 1)  # one more shows that some are left out
     return tuple(replace(place, file=format_path(place.file, report.source_root)) for place in best)
 
 
@@ -180,9 +185,12 @@ def _list_sentences(finding: Finding, report: Report) -> list[str]:
     return [text[0].upper() + text[1:] for text in texts]
 
 
-def build_session_note(report: Report) -> RowNote:
-    """Return the places that leak sessions. A fix says more than the fault that it fixes."""
-    code = report.session_code
+def build_finding_note(finding: Finding, report: Report) -> RowNote:
+    """Return the note of a finding without a lock, such as a session leak or a pile-up."""
+    code, sentences = find_code_list(finding, report), tuple(_list_sentences(finding, report))
+    if finding.verdict.kind not in SESSION_LEAKS:
+        return RowNote(places=_select_places(code.places, report), remarks=sentences)
+    # A fix says more than the fault that it fixes.
     fix = f"needs a fix: {code.fix.partition('. ')[0].removesuffix('.')}"
     places = (
         replace(place, fact=fix, is_finding=True)
@@ -190,8 +198,4 @@ def build_session_note(report: Report) -> RowNote:
         else place
         for place in code.places
     )
-    leaks = (finding for finding in report.located_findings if finding.lock is None)
-    sentences = (text for leak in leaks for text in _list_sentences(leak, report))
-    return RowNote(
-        places=_select_places(places, report), remarks=tuple(sentences), verb="Created in"
-    )
+    return RowNote(places=_select_places(places, report), remarks=sentences, verb="Created in")

@@ -112,13 +112,13 @@ class PlaceList(Struct, frozen=True):
 
 
 def message_parts(
-    messages: Iterable[Message], max_places: int = MAX_SCAN_PLACES, min_width: int = 0
+    messages: Iterable[Message], max_places: int = MAX_SCAN_PLACES
 ) -> Iterator[RenderableType]:
     """Yield the messages with their colored labels aligned."""
     messages = list(messages)
     if messages:
         yield Text("")
-    width = max([min_width, *(len(message.label) + GUTTER for message in messages)])
+    width = max((len(message.label) + GUTTER for message in messages), default=0)
     for message in messages:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
         yield from render_aligned(message.lines, max_places)

@@ -12,8 +12,10 @@ from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
 
 from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more
+from lockdoctor.core.report.code_list import MAX_SCAN_PLACES
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.all_clear import describe_declared_jobs
+from lockdoctor.output.messages.block import unflagged_lines, unread_lines
 from lockdoctor.output.messages.candidates import list_candidates
 from lockdoctor.output.messages.clients import Client, format_log
 from lockdoctor.output.messages.groups import Group, explain_group, summarize_findings
@@ -23,12 +25,18 @@ from lockdoctor.output.messages.incident_steps import point_to_show
 from lockdoctor.output.messages.lock_remarks import Remarks
 from lockdoctor.output.messages.row_notes import (
     RowNote,
+    build_finding_note,
     build_row_note,
-    build_session_note,
     fit_notes,
 )
 from lockdoctor.output.messages.situations import Situation
-from lockdoctor.output.messages.summary import count_others, describe_sampling
+from lockdoctor.output.messages.summary import (
+    Message,
+    alarm_messages,
+    brief_messages,
+    count_others,
+    describe_sampling,
+)
 from lockdoctor.output.rows import (
     EMPTY_CELL,
     MAX_ROWS,
@@ -38,7 +46,7 @@ from lockdoctor.output.rows import (
     lock_rows,
 )
 from lockdoctor.output.status import verdict_tone
-from lockdoctor.output.terminal.blocks import INDENT, LabeledText
+from lockdoctor.output.terminal.blocks import INDENT, LabeledText, line_parts, render_aligned
 from lockdoctor.output.terminal.layout import NoWrapText
 from lockdoctor.output.terminal.table import (
     GUTTER,
@@ -58,7 +66,7 @@ _SACRIFICES = ("LEASE", "TTL", "LOG", "HOLDER", "TTL HISTORY", "USUAL")
 
 _STAND_INS = {"PID": "HOLDER", "HISTORY": "TTL HISTORY"}
 
-_SHORTENED = "The lines under some locks are shortened; --all shows them whole."
+_MORE = "`show LOCK` says more."
 
 
 class _Row(NamedTuple):
@@ -73,10 +81,8 @@ class FindingsTable(Struct, frozen=True):
     report: Report
     groups: Sequence[Group]
     shows_all: bool
-    findings: Sequence[RenderableType]
-    """The findings without a lock, which follow the table."""
-    others: Sequence[RenderableType]
-    """What goes between those and the footer."""
+    remarks: Sequence[Message]
+    """The messages that follow the findings."""
 
     def __rich_console__(self, _: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         report, by_group = self.report, self._list_rows()
@@ -95,9 +101,12 @@ class FindingsTable(Struct, frozen=True):
         lines = map(NoWrapText.assemble, table.lines(options.max_width))
         yield next(lines)
         notes = [note for own in by_group for note in dict.fromkeys(row.note for row in own)]
-        notes.append(build_session_note(report) if self.findings else RowNote())
-        whole = [note.describe() for note in notes]
-        fitted = whole if self.shows_all else fit_notes(notes)
+        findings = [finding for finding in report.located_findings if finding.lock is None]
+        notes += (build_finding_note(finding, report) for finding in findings)
+        if self.shows_all:
+            fitted = [note.describe() for note in notes]
+        else:
+            fitted = fit_notes(notes, MAX_ROWS + len(findings))
         texts = iter(fitted)
         for group, own in zip(self.groups, by_group, strict=True):
             if group is not self.groups[0]:
@@ -110,16 +119,35 @@ class FindingsTable(Struct, frozen=True):
                 yield from _note_parts(text)
             if step := point_to_show(group, report):
                 yield NoWrapText(f"{INDENT}{step.label}: {step.command}")
-        yield from (*self.findings, *_note_parts(next(texts)), *self.others)
+        yield from self._message_parts(texts)
         titles = {column.title for column in columns}
         footer = list(_log_parts(rows, titles, report, options.max_width))
-        others, total = count_others(report), len(report.flagged_locks)
+        is_whole = all(map(RowNote.is_whole, notes, fitted, strict=True))
+        footer += map(Text, self._list_hints(rows, is_whole=is_whole))
+        yield from [Text(""), *footer] if footer else ()
+
+    def _message_parts(self, notes: Iterator[str]) -> Iterator[RenderableType]:
+        """Yield one paragraph: the findings without a lock, each with its note, and the remarks."""
+        report = self.report
+        alarms = list(alarm_messages(report))
+        messages = [*alarms, *brief_messages(report), *self.remarks]
+        if messages:
+            yield Text("")
+        for message in messages:
+            style = TONE_STYLES[message.tone]
+            yield LabeledText(message.label.ljust(LABEL_WIDTH), message.text, style)
+            yield from _note_parts("" if message in alarms else next(notes, ""))
+            yield from render_aligned(message.lines, MAX_SCAN_PLACES)
+        yield from line_parts([*unflagged_lines(report), *unread_lines(report)], MAX_SCAN_PLACES)
+
+    def _list_hints(self, rows: Sequence[_Row], *, is_whole: bool) -> list[str]:
+        """Return the last lines, which explain the cells, and say what the table leaves out."""
+        others, total = count_others(self.report), len(self.report.flagged_locks)
         if len(rows) < total and not others:
             others = f"{total:,} locks; {ALL_FLAG_HINT}."
-        also = [*dict.fromkeys(row.holder.caution for row in rows), describe_declared_jobs(report)]
-        also += [] if self.shows_all else [others, "" if fitted == whole else _SHORTENED]
-        footer += map(Text, filter(None, also))
-        yield from [Text(""), *footer] if footer else ()
+        rest = f"{'' if self.shows_all else others} {'' if is_whole else _MORE}".strip()
+        cautions = dict.fromkeys(row.holder.caution for row in rows)
+        return list(filter(None, [*cautions, describe_declared_jobs(self.report), rest]))
 
     def _list_rows(self) -> list[list[_Row]]:
         """Return each group's rows. Small groups get all theirs, and large ones share the rest."""

@@ -19,6 +19,7 @@ from lockdoctor.output.html.page import render_overview
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.processes.correlate import add_local_evidence
 from lockdoctor.processes.source_types import ProcessData
+from tests.golden.approved.holds import TWELVE_HOLDS, with_holds
 from tests.golden.approved.incidents import NOW, jobs, sampled, scanned, take
 from tests.support.factories.offers import HOLDS_BY_SITUATION, a_leak
 from tests.support.factories.output import page
@@ -169,6 +170,10 @@ def deep_in_a_repository() -> Report:
     return replace(report, lock_code=code, local_processes=tuple(processes))
 
 
+def one_hung_lock() -> Report:
+    return with_holds([TWELVE_HOLDS[2]], has_session_leak=False)
+
+
 def a_thousand_leaks() -> Report:
     return a_report(*(a_leak(f"cart/{number}") for number in range(1000)), prefixes=(b"/l/",))
 
@@ -223,6 +228,12 @@ PAGES: dict[str, Callable[[], str]] = {
     "several/few_dropped_sessions": partial(_scan, partial(few_dropped_sessions, 2, 100), 100),
     "incidents/only_dropped_sessions": partial(_scan, partial(few_dropped_sessions, 0, 7), 100),
     "several/a_thousand_leaks": partial(_scan, a_thousand_leaks, 80),
+    **{
+        f"several/twelve_holds_{width}": partial(_scan, partial(with_holds, TWELVE_HOLDS), width)
+        for width in (80, 100)
+    },
+    "several/lock_and_its_waiters": partial(_scan, partial(with_holds, TWELVE_HOLDS[:1]), 100),
+    "incidents/one_hung_lock": partial(_scan, one_hung_lock, 80),
     "several/each_group": partial(_scan, each_group, 100),
     "several/cycle_of_six_web": lambda: _web_text(sampled(cycle_of_six, b"/plant/")),
     "incidents/declared_jobs": partial(_scan, partial(declared_jobs, b"/plant/"), 80),

@@ -313,7 +313,7 @@ def test_scan_says_once_how_to_list_the_other_places():
 
     screen = page(scan_parts(scan(module(code), a_report(LOCK, other_leak()))), 100)
 
-    assert screen.count("`show LOCK --source DIR` lists more") == 1
+    assert screen.count("`show LOCK` says more") == 1
 
 
 @pytest.mark.parametrize(("width", "is_stacked"), [(100, False), (60, True)])

@@ -2,7 +2,6 @@
 
 import json
 import math
-import re
 import signal
 import time
 from pathlib import Path
@@ -48,7 +47,7 @@ def test_half_typed_call_hides_no_function(shop):
 
     screen = shop.run("scan /shop/ --source .")
 
-    assert re.search(r"job.py:2 +count +(passes|may pass) the name", screen)
+    assert "Acquired in count (job.py:2)" in screen
     assert "Not read" not in screen
 
 
@@ -58,7 +57,7 @@ def test_deep_indentation_gives_either_the_function_or_a_warning(shop):
     screen = flatten(shop.run("scan /shop/ --source ."))
 
     # tree-sitter-python 0.25 crashes on this file, but a later version may not.
-    assert ("the search crashed" in screen) != ("job.py:2 count" in screen)
+    assert ("the search crashed" in screen) != ("count (job.py:2)" in screen)
 
 
 def test_crash_leaves_lints_places_and_the_text_matches(shop, monkeypatch):
@@ -68,7 +67,7 @@ def test_crash_leaves_lints_places_and_the_text_matches(shop, monkeypatch):
 
     assert screen.count("Not read: --source: the search crashed") == 1
     assert "main.go" in screen
-    assert "job.py:2 mentions" in screen
+    assert "Mentioned in job.py:2" in screen
 
 
 def test_failure_changes_no_verdict_and_is_in_json(shop, monkeypatch):
@@ -97,7 +96,7 @@ def test_signal_ends_the_search_and_not_the_report(shop, monkeypatch):
     screen = flatten(shop.run("scan /shop/ --source ."))
 
     assert "the search was interrupted" in screen
-    assert "job.py:2 mentions" in screen
+    assert "Mentioned in job.py:2" in screen
 
 
 def test_text_search_that_runs_out_of_time_is_reported_once(tmp_path):
@@ -121,7 +120,7 @@ def test_lint_that_never_ends_costs_only_its_own_results(shop, monkeypatch):
 
     late = flatten(shop.run("scan /shop/ --source . --timeout 60.5s"))
 
-    found_place, gap = "sweep passes the name to NewMutex", "Not read: --source: lint ran out"
+    found_place, gap = "Acquired in sweep", "Not read: --source: lint ran out"
     assert (found_place in in_time, in_time.count(gap)) == (False, 0)
     assert (found_place in late, late.count(gap)) == (True, 1)
     assert shop.status == status
