@@ -327,7 +327,7 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
     if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
-        return "These sessions were never closed."
+        return "Some were never closed."
     # Only mention the lock, and do not blame it. Sessions that existed before the first run do not
     # prove that the lock leaks them, because healthy standbys also give up and keep their sessions.
     leases = set(verdict.leases)

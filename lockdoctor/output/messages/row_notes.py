@@ -98,12 +98,14 @@ class RowNote(NamedTuple):
         phrases = []
         for rank, place in enumerate(self.places[: shown[_Detail.NAME]]):
             location, name = safe(f"{place.file}:{place.line}"), safe(place.function)
-            is_located = rank < shown[_Detail.LOCATION]
-            name = f"{name} ({location})" if name and is_located else name or location
-            if place.is_telling and is_located and rank < shown[_Detail.FACT]:
+            is_located = name and rank < shown[_Detail.LOCATION]
+            name = f"{name} ({location})" if is_located else name or location
+            if place.is_telling and rank < shown[_Detail.FACT]:
                 phrases.append(("", f"{name}{':' if place.may_skip else ''} {safe(place.fact)}."))
             else:
                 phrases.append((_VERBS.get(place.role, self.verb), name))
+        if len(self.places) > len(phrases):
+            phrases.append((phrases[-1][0] or self.verb, "others"))
         for index, (verb, pairs) in enumerate(groupby(phrases, key=lambda pair: pair[0])):
             *others, last = texts = [text for _, text in pairs]
             opening = "Or in" if index and verb == self.verb else verb

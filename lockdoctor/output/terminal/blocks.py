@@ -34,6 +34,8 @@ MIN_FACT_WIDTH = 30
 """If a place leaves less room, its fact goes on the next line."""
 MIN_COMMAND_WIDTH = 50
 """If the labels leave a longer command less room, each command goes under its label."""
+MAX_LABEL_WIDTH = 45
+"""A longer step label gets its own line, so that it does not narrow all the commands."""
 STACKED_INDENT = len("  1    ")
 COMMAND_STYLE = "bold cyan"
 LINE_LABEL_WIDTH = len("  Holder:  ")
@@ -208,12 +210,14 @@ class NumberedSteps(Struct, frozen=True):
             number += not is_extra
             note = f" ({step.note})" if step.note else ""
             labels.append(f"{INDENT}{' ' if is_extra else number}  {step.label}{note}")
-        column = max(map(cell_len, labels), default=0) + GUTTER
+        widths = (width for width in map(cell_len, labels) if width <= MAX_LABEL_WIDTH)
+        column = max(widths, default=0) + GUTTER
         longest = max((cell_len(step.command) for step in self.steps), default=0)
-        is_stacked = options.max_width - column < min(longest, MIN_COMMAND_WIDTH)
+        is_narrow = options.max_width - column < min(longest, MIN_COMMAND_WIDTH)
         if labels:
             yield Text("\nNext", "bold")
         for label, step in zip(labels, self.steps, strict=True):
+            is_stacked = is_narrow or cell_len(label) > MAX_LABEL_WIDTH
             yield from [Text(label)] if is_stacked else ()
             head = " " * STACKED_INDENT if is_stacked else set_cell_size(label, column)
             # Continuation lines use the room under the labels: a dozen ports would fill the screen.

@@ -95,6 +95,13 @@ def test_hang_explains_a_deferred_release_only_if_nothing_was_dropped(state):
     assert ("amend" in notes_of(report)[0]) is (state is None)
 
 
+@pytest.mark.parametrize(("count", "ending"), [(4, "or f3 (b.go:3)."), (5, "(b.go:3) or others.")])
+def test_list_of_functions_says_whether_it_is_complete(count, ending):
+    places = (ListedPlace("b.go", line, f"f{line}") for line in range(count))
+
+    assert notes_of(with_code(a_hold("a"), *places))[0].endswith(ending)
+
+
 def test_lock_over_its_limit_stays_leaked_and_shows_that_it_ran():
     lock = a_leak("a", holder_state=replace(HUNG, fact=HolderFact.RAN))
 
