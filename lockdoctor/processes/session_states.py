@@ -1,31 +1,24 @@
 """
-Adds to a report what Go's collector says of each session: dropped, kept or not known.
+Adds to a report what memory says of each session, and of each mutex's holder.
 
-That is a fact beside a verdict, and changes none. Healthy leaders and registrations drop their
-sessions too, so only the holders of mutexes and the keyless leases get it.
+Those are facts beside the verdicts, and change none. Healthy leaders and registrations drop their
+sessions too, so only the holders of mutexes and the keyless leases get them.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.analysis.held_mutexes import find_mutex_key
+from lockdoctor.core.evidence.holder_state import HeldMutex, HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import LocalProcess, SessionCreator, SessionState
 from lockdoctor.core.evidence.processes import SessionDropped
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport, SessionReport
 from lockdoctor.core.report.report import Report
-
-_PRECEDENCE = (
-    SessionState.KEPT,
-    SessionState.ID_KEPT,
-    SessionState.NOT_KNOWN,
-    SessionState.TOO_NEW,
-    SessionState.DROPPED,
-)
 
 
 class SessionStates:
@@ -39,8 +32,8 @@ class SessionStates:
 
     def find(self, lease_id: LeaseId) -> SessionState:
         """Return a lease's state. Of two processes that share it, either can still close it."""
-        states = {owner.get_session_state(lease_id) for owner in self._owners.get(lease_id, ())}
-        return min(states, key=_PRECEDENCE.index, default=SessionState.NOT_KNOWN)
+        owners = self._owners.get(lease_id, ())
+        return SessionState.combine(owner.get_session_state(lease_id) for owner in owners)
 
     def drop_disproven(
         self, creators: Mapping[LeaseId, SessionCreator]
@@ -57,16 +50,21 @@ class SessionStates:
             if not (creator.has_ended and self.find(lease_id) is SessionState.KEPT)
         }
 
-    def add_to(self, report: Report) -> Report:
+    def add_to(
+        self, report: Report, mutexes: Iterable[HeldMutex], holders: Mapping[bytes, HolderState]
+    ) -> Report:
         """Return the report with the states, and with evidence for the dropped sessions."""
-        if not any(owner.sessions for owners in self._owners.values() for owner in owners):
+        if not (holders or any(owner.sessions for own in self._owners.values() for owner in own)):
             return report
+        reused = {mutex.key for mutex in mutexes if mutex.is_session_reused}
         keyless = [session.trace.lease_id for session in report.sessions]
         # A growing leak's verdict lists only its newest leases, which no collection has seen yet.
         dropped = self._describe_dropped(keyless)
         return replace(
             report,
-            lock_groups=tuple(map(self._add_to_lock, report.all_locks)),
+            lock_groups=tuple(
+                self._add_to_lock(lock, reused, holders) for lock in report.all_locks
+            ),
             sessions=tuple(map(self._add_to_session, report.sessions)),
             session_verdicts=tuple(
                 verdict.with_evidence(*dropped) if verdict.kind in SESSION_LEAKS else verdict
@@ -74,12 +72,13 @@ class SessionStates:
             ),
         )
 
-    def _add_to_lock(self, report: LockReport) -> LockReport:
-        lock = report.lock
-        is_mutex = lock.kind is Kind.LOCK and lock.has_queue and not lock.foreign_holder
-        if lock.holder is None or not is_mutex or report.is_released or report.is_presumed_leader:
+    def _add_to_lock(
+        self, report: LockReport, reused: Container[bytes], holders: Mapping[bytes, HolderState]
+    ) -> LockReport:
+        key = find_mutex_key(report.lock)
+        if key is None or report.is_released or report.is_presumed_leader:
             return report
-        lease_id = lock.holder.lease_id
+        lease_id = key.lease_id
         dropped = self._describe_dropped([lease_id], holds_lock=True)
 
         def extend(verdict: Verdict) -> Verdict:
@@ -88,9 +87,16 @@ class SessionStates:
             return verdict.with_evidence(*dropped) if dropped and is_own else verdict
 
         verdicts = tuple(map(extend, report.verdicts))
-        state = HolderState(fact=HolderFact.SESSION_DROPPED) if dropped else None
+        # A leader waits for life, and need not keep its Mutex.
+        has_short_holds = report.short_holds is not None and report.short_holds.is_own
+        may_lead = has_leader_word(report.lock.name, has_short_holds=has_short_holds)
+        state = None if may_lead and not report.is_declared_job else holders.get(key.key)
         return replace(
-            report, session_state=self.find(lease_id), holder_state=state, verdicts=verdicts
+            report,
+            session_state=self.find(lease_id),
+            is_session_reused=key.key in reused,
+            holder_state=HolderState(fact=HolderFact.SESSION_DROPPED) if dropped else state,
+            verdicts=verdicts,
         )
 
     def _add_to_session(self, session: SessionReport) -> SessionReport:

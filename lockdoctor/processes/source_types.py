@@ -6,6 +6,7 @@ from typing import Protocol, runtime_checkable
 from msgspec import Struct, field
 
 from lockdoctor.core.evidence.coverage import CoverageGap
+from lockdoctor.core.evidence.holder_state import HeldMutex, HolderState
 from lockdoctor.core.evidence.process_data import (
     GoroutineCounts,
     LocalProcess,
@@ -57,12 +58,14 @@ class ProcessData(Struct, frozen=True, kw_only=True):
     """Goroutine dumps, from --pprof and --pprof-file."""
     local: tuple[LocalProcess, ...] = ()
     """Processes whose memory was searched, from --pid and --local."""
+    holders: Mapping[bytes, HolderState] = {}
+    """What those processes' goroutines say about each mutex, by its holder's key."""
     counters: tuple[MemberCounters, ...] = ()
     clients: tuple[LeaseClient, ...] = ()
     """The addresses that use each lease, from --pcap and --etcd-log."""
     coverage_gaps: tuple[CoverageGap, ...] = ()
     further_search: FurtherSearch | None = None
-    """Continues a LeaseSearch beyond Go's sessions; None if there is no process to search."""
+    """Continues a LeaseSearch beyond Go's keepalive maps; None if there is no process to search."""
 
     @classmethod
     def merge(cls, sources: Iterable[ProcessData]) -> ProcessData:
@@ -78,7 +81,15 @@ class ProcessData(Struct, frozen=True, kw_only=True):
 
 
 class FurtherSearch(Protocol):
-    """The searches for holders that have no Go session. Each returns `found` with its results."""
+    """The further reads of the processes that were found. Each returns `found` with its results."""
+
+    async def mark_goroutines(self, found: ProcessData, mutexes: Collection[HeldMutex]) -> None:
+        """Remember what the Go holders are doing, for the search at the end of the scan."""
+
+    async def read_go_clients(
+        self, found: ProcessData, mutexes: Collection[HeldMutex]
+    ) -> ProcessData:
+        """Read the state of each session, and of each mutex's holder."""
 
     async def find_candidates(self, found: ProcessData, leases: Sequence[LeaseId]) -> ProcessData:
         """Look once for the IDs of the leases in Python processes, the most important first."""

@@ -57,7 +57,7 @@ class LiveProgress:
         """Return an interim report, with the processes of --pid and --local once they are known."""
         environment, collector = self._environment, self._collector
         report = self._poll.preview_local_processes(
-            collector.with_notes(analyze(data)), environment.cluster, environment.has_exited
+            collector.with_notes(analyze(data)), environment.has_exited
         )
         if report.local_processes and not self._has_previewed_processes:
             # Record the processes now, so that the report can say if one exits during the scan.

@@ -14,8 +14,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.context_builder import count_needed_renewals
+from lockdoctor.core.analysis.held_mutexes import find_reused_sessions
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.session_analysis import analyze_keyless_leases
+from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.keys import SessionsGrew
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.holds import find_aging_since
@@ -344,17 +346,24 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
     # behind the previous holder.
     holders = (lock.holder for first, _ in data.locks.values() for lock in first)
     sampled = {holder.hold: holder.lease_id for holder in holders if holder}
-    holds = (
-        HoldFacts(
+    holds = {
+        lock.lock.holder.hold: HoldFacts(
             hold=lock.lock.holder.hold,
             gave_up=lock.gave_up_count,
             leaks_sessions=lock.leaks_sessions,
             family_releases=lock.family_releases,
+            has_run=_has_run(lock),
         )
         for lock in report.lock_groups
-        if lock.gave_up_count or lock.leaks_sessions or lock.family_releases
+        if lock.gave_up_count or lock.leaks_sessions or lock.family_releases or _has_run(lock)
         if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
-    )
+    }
+    # Also without --local, because the follow-up that adds it looks too briefly to see this.
+    for hold in sorted(
+        find_reused_sessions(report.lock_groups, data.recent_facts) & sampled.keys()
+    ):
+        facts = holds.get(hold) or HoldFacts(hold=hold, gave_up=0)
+        holds[hold] = replace(facts, is_session_reused=True)
     released = [lock for lock in report.lock_groups if lock.activity.releases][:MAX_RELEASED_NAMES]
     long_ttl = tuple(
         lock.lock.name
@@ -375,7 +384,7 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         is_repeatable=passing.issubset(long_ttl) and (bool(lasting) or not passing),
         released=tuple(lock.lock.name for lock in released),
         long_ttl=long_ttl,
-        holds=tuple(holds),
+        holds=tuple(holds.values()),
         sessions=report.session_facts,
         leak_size=first_evidence(report.session_verdicts, SessionLeak),
         processes=tuple(
@@ -385,6 +394,10 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         ),
         samples=dict(_list_long_series(data, sampled.values())),
     )
+
+
+def _has_run(lock: LockReport) -> bool:
+    return lock.holder_state is not None and lock.holder_state.fact is HolderFact.RAN
 
 
 def _list_long_series(

@@ -1,16 +1,31 @@
 """What the holder of a Go mutex is doing, according to the memory of its process."""
 
 from enum import StrEnum
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.core.evidence.process_data import Frame
+from lockdoctor.core.locks.leases import LeaseId
 
 MIN_SHOWN_WAIT_S = 10.0
 """A shorter wait is what any working goroutine does, so only its stack is shown."""
 
 MIN_HANG_S = 60.0
 """A holder that has waited for this long may be hung."""
+
+
+class HeldMutex(NamedTuple):
+    """A lock whose holder a reader of goroutines looks for, with what is known without that."""
+
+    key: bytes
+    lease_id: LeaseId
+    is_session_reused: bool = False
+    """Whether another lock's key was seen to leave the lease, by this run or a recent one."""
+    has_key_with_value: bool = False
+    """Whether the lease also has a registration or an election."""
+    has_run_recently: bool = False
+    """Whether a recent run saw the holder run."""
 
 
 class HolderFact(StrEnum):

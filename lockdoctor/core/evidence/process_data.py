@@ -1,6 +1,6 @@
 """What a report contains about client processes and about etcd's own counters."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -335,19 +335,25 @@ class Listener(NamedTuple):
 class SessionState(StrEnum):
     """What a Go process's memory says about the concurrency.Session of a lease. Never stored."""
 
+    KEPT = "kept"
+    """It survived a collection, as does a leak that is still in a map."""
+    TOO_NEW = "too-new"
+    """No collection has examined it yet. Go runs the next one within two minutes."""
+    ID_KEPT = "id-kept"
+    """It was collected, but the program still has the lease's ID, as a standby does."""
+    NOT_KNOWN = "not-known"
+    """The lease has no Session, or see `LocalProcess.why_unread` and `has_never_collected`."""
     DROPPED = "dropped"
     """
     It was collected, and the program no longer has the lease's ID. So it can neither use nor end
     the lease. A leader that locks for life does this too.
     """
-    KEPT = "kept"
-    """It survived a collection, as does a leak that is still in a map."""
-    ID_KEPT = "id-kept"
-    """It was collected, but the program still has the lease's ID, as a standby does."""
-    TOO_NEW = "too-new"
-    """No collection has examined it yet. Go runs the next one within two minutes."""
-    NOT_KNOWN = "not-known"
-    """The lease has no Session, or see `LocalProcess.why_unread` and `has_never_collected`."""
+
+    @classmethod
+    def combine(cls, states: Iterable[SessionState]) -> SessionState:
+        """Return the first of several states, since any copy or process can use the session."""
+        found = set(states)
+        return next((state for state in cls if state in found), cls.NOT_KNOWN)
 
 
 class LocalProcess(Struct, frozen=True, kw_only=True):

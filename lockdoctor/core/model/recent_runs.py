@@ -21,6 +21,10 @@ class HoldFacts(Struct, frozen=True, kw_only=True):
     """A lower bound on the number of waiters that gave up behind this holder."""
     leaks_sessions: bool = False
     family_releases: int = 0
+    is_session_reused: bool = False
+    """Whether another lock's key was seen to leave the hold's lease."""
+    has_run: bool = False
+    """Whether --local or --pid saw the holder's goroutine run."""
 
 
 class SessionFacts(Struct, frozen=True, kw_only=True):

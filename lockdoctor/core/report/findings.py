@@ -139,6 +139,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """Whether a table sets its kind, and not only --kind. Set for leaks only."""
     session_state: SessionState = SessionState.NOT_KNOWN
     """What Go's collector says of the holder's Session. Set only for a mutex, and never stored."""
+    is_session_reused: bool = False
+    """Whether another lock's key was seen to leave that session. Set only with its state."""
     holder_state: HolderState | None = None
     """What --local or --pid shows that the holder of a Go mutex is doing. Scripts ignore it."""
     equivalents: Sequence[Lock] = ()

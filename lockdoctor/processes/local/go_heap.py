@@ -11,10 +11,12 @@ The Green Tea collector (the default since Go 1.26) marks small objects in bits 
 span. Its sweep copies those to the allocation bits, so only the number of slots differs.
 """
 
+from collections.abc import Iterable
 from enum import Enum, auto
 from typing import NamedTuple, Self
 
-from lockdoctor.processes.local.go_layouts import RuntimeLayout
+from lockdoctor.errors import ProcessReadError
+from lockdoctor.processes.local.go_program import GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.words import WORD_BYTES
 
@@ -25,12 +27,18 @@ _ARENA_BASE_OFFSET = 1 << 47
 """Added to an address to get its arena's number, since amd64 also has negative addresses."""
 
 _OS_PAGE_BYTES = 1 << 12
-_SPAN_DEAD, _SPAN_IN_USE = 0, 1
-"""Values of mSpanState. The third is for goroutine stacks."""
+_SPAN_DEAD, _SPAN_IN_USE, _SPAN_OF_STACKS = range(3)
+"""The values of mSpanState."""
+
+# A span's sweepgen, minus the heap's. Source: the comment on mspan.sweepgen in runtime/mheap.go.
+_SWEPT, _NOT_SWEPT = {0, 3}, {-2, 1}
 
 _MAX_SLOTS = PAGE_BYTES // WORD_BYTES
 _MAX_READS = 5
 """How often to read a span that the process keeps changing."""
+
+_MAX_WORDS_BEFORE_INDEX = 64
+"""How far before mheap.arenas the search for mheap.allspans starts."""
 
 
 class SlotState(Enum):
@@ -39,16 +47,21 @@ class SlotState(Enum):
     SURVIVOR = auto()
     """Its object survived the last collection that swept the span."""
     NEW = auto()
-    """Its object was allocated since then."""
+    """Its object was allocated since the last collection."""
+    UNSWEPT = auto()
+    """Its object was new at the last collection, and the span does not yet say if it survived."""
     FREE = auto()
+    STACK = auto()
+    """The address is in a goroutine's stack, or in a former one."""
     UNKNOWN = auto()
-    """The address is on a stack or outside the heap, or its span kept changing."""
+    """The address is outside the heap, or its span kept changing."""
 
 
 class Slot(NamedTuple):
     """The place of one object in the heap."""
 
     state: SlotState
+    start: int = 0
     size_bytes: int = 0
     """0 unless the slot is in a span."""
     has_pointers: bool = True
@@ -57,11 +70,11 @@ class Slot(NamedTuple):
     @property
     def is_in_use(self) -> bool:
         """Whether the slot is known to have an object."""
-        return self.state in (SlotState.SURVIVOR, SlotState.NEW)
+        return self.state in (SlotState.SURVIVOR, SlotState.NEW, SlotState.UNSWEPT)
 
 
 class _Span(NamedTuple):
-    """The fields of a runtime.mspan that RuntimeLayout.span selects."""
+    """The fields of a runtime.mspan that GoProgram.span selects."""
 
     start: int
     page_count: int
@@ -80,82 +93,140 @@ class _Span(NamedTuple):
         has_page = 0 <= address - self.start < self.page_count * PAGE_BYTES
         return bool(is_span) and (self.state == _SPAN_DEAD or not has_page)
 
-    def has_slot_at(self, address: int) -> bool:
-        used_bytes = self.slot_count * self.slot_bytes
+    @property
+    def has_slots(self) -> bool:
         return (
             self.state == _SPAN_IN_USE
             and self.free_index <= self.slot_count <= _MAX_SLOTS
-            and 0 <= address - self.start < used_bytes <= self.page_count * PAGE_BYTES
+            and 0 < self.slot_count * self.slot_bytes <= self.page_count * PAGE_BYTES
+            and not self.start % PAGE_BYTES
+            and bool(self.start)
         )
+
+
+class _Slots(NamedTuple):
+    """A consistent view of a span's slots."""
+
+    span: _Span
+    survivors: int
+    """One bit for each slot."""
+    allocated: SlotState
+    """The state of the other slots before `free_index`."""
 
 
 class GoHeap:
     """The heap of a Go process on amd64. It goes on allocating and collecting while it is read."""
 
-    def __init__(self, memory: ProcessMemory, layout: RuntimeLayout, arena_index: int) -> None:
-        """Use the array of arena pointers at the address `arena_index`, which `find` locates."""
-        self._memory, self._layout, self._arena_index = memory, layout, arena_index
+    def __init__(
+        self, memory: ProcessMemory, program: GoProgram, arena_index: int, generation_at: int
+    ) -> None:
+        """Use the array of arena pointers, and mheap.sweepgen, at addresses that `find` locates."""
+        self._memory, self._program = memory, program
+        self._arena_index, self._generation_at = arena_index, generation_at
+        self._pages: dict[int, _Slots | SlotState] = {}
 
     @classmethod
-    def find(cls, memory: ProcessMemory, layout: RuntimeLayout, known_object: int) -> Self | None:
+    def find(
+        cls,
+        memory: ProcessMemory,
+        program: GoProgram,
+        variables: Iterable[tuple[int, bytes]],
+        known_object: int,
+    ) -> Self:
         """
-        Locate the heap without symbols, from the address of an object in it.
+        Locate the global mheap without symbols, from the address of an object in the heap.
 
-        The runtime maps its index of arenas (mheap.arenas) and each heapArena on their own, outside
-        the heap, so both start at a page. That leaves one word in each page that can be the index's
-        entry for the known object. The right one leads to a span that contains the object.
+        mheap has no type descriptor. Its `arenas` points to the start of a page, and leads to a
+        span with the known object. Before that come `sweepgen` and the slice `allspans`.
 
-        Returns:
-            None if no word does, as with a wrong layout.
+        Args:
+            variables: The pieces of memory with the global variables.
+
+        Raises:
+            ProcessReadError: No variable leads to the object, as with a wrong layout.
         """
-        entry_offset = _get_arena_number(known_object) * WORD_BYTES
-        regions = [region for region in memory.list_regions() if known_object not in region]
-        for address, chunk in memory.chunks(regions):
-            for offset in range(entry_offset % _OS_PAGE_BYTES, len(chunk), _OS_PAGE_BYTES):
-                arena = int.from_bytes(chunk[offset : offset + WORD_BYTES], "little")
-                if arena and not arena % _OS_PAGE_BYTES:
-                    heap = cls(memory, layout, address + offset - entry_offset)
-                    if heap.read_slot(known_object).size_bytes:
-                        return heap
-        return None
+        for address, chunk in variables:
+            for index, word in enumerate(memoryview(chunk).cast("Q")):
+                if word % _OS_PAGE_BYTES or word < ARENA_BYTES:
+                    continue
+                span = _read_span(memory, program, _find_span(memory, program, word, known_object))
+                if span.has_slots and not span.has_released(known_object):
+                    at = address + index * WORD_BYTES
+                    return cls(memory, program, word, _find_generation(memory, program, at))
+        raise ProcessReadError("its heap does not have the usual layout")
+
+    def read_generation(self) -> int:
+        """Return mheap.sweepgen, which starts at 0 and grows by 2 with each collection."""
+        return self._memory.read_word(self._generation_at) & 0xFFFF_FFFF
+
+    def refresh(self) -> None:
+        """Read spans anew from now on. Until this is called, each is read only once."""
+        self._pages.clear()
 
     def read_slot(self, address: int) -> Slot:
         """Return the slot that contains an address, which may be any number."""
-        span_address = self._find_span(address)
+        if (slots := self._pages.get(page := address // PAGE_BYTES)) is None:
+            slots = self._pages[page] = self._read_slots(address)
+        if isinstance(slots, SlotState):
+            return Slot(slots)
+        span = slots.span
+        index = (address - span.start) // span.slot_bytes
+        if index >= span.slot_count:  # the unused end of the span
+            return Slot(SlotState.FREE)
+        if slots.survivors >> index & 1:
+            state = SlotState.SURVIVOR
+        else:
+            state = slots.allocated if index < span.free_index else SlotState.FREE
+        start = span.start + index * span.slot_bytes
+        return Slot(state, start, span.slot_bytes, has_pointers=not span.span_class & 1)
+
+    def _read_slots(self, address: int) -> _Slots | SlotState:
+        """Return the slots of an address's span, or the state of its whole page."""
+        memory, program = self._memory, self._program
+        if not (span_address := _find_span(memory, program, self._arena_index, address)):
+            return SlotState.UNKNOWN
         for _ in range(_MAX_READS):
-            span = self._read_span(span_address)
+            span = _read_span(memory, program, span_address)
             if span.has_released(address):
-                return Slot(SlotState.FREE)
-            if not span.has_slot_at(address):
-                break
-            bits = self._read_allocation_bits(span)
+                return SlotState.FREE
+            if not span.has_slots:
+                return SlotState.STACK if span.state == _SPAN_OF_STACKS else SlotState.UNKNOWN
+            data = memory.read(span.allocation_bits_address, (span.slot_count + 7) // 8)
+            bits = int.from_bytes(data, "little") & (1 << span.slot_count) - 1
+            lag = span.sweep_generation - self.read_generation()
             # A sweep or an allocation changes several fields, and the thread can be paused between
-            # them. So the fields must agree with each other, and not change while bits are read.
-            used_count = span.free_index + (bits >> span.free_index).bit_count()
-            if used_count != span.used_count or span != self._read_span(span_address):
-                continue
-            index = (address - span.start) // span.slot_bytes
-            if bits >> index & 1:
-                state = SlotState.SURVIVOR
-            else:
-                state = SlotState.NEW if index < span.free_index else SlotState.FREE
-            return Slot(state, span.slot_bytes, has_pointers=not span.span_class & 1)
-        return Slot(SlotState.UNKNOWN)
-
-    def _find_span(self, address: int) -> int:
-        """Return the address of the mspan that last had this page, like runtime.spanOf."""
-        arena = self._memory.read_word(self._arena_index + _get_arena_number(address) * WORD_BYTES)
-        page = address % ARENA_BYTES // PAGE_BYTES
-        return self._memory.read_word(arena + self._layout.arena_spans + page * WORD_BYTES)
-
-    def _read_span(self, address: int) -> _Span:
-        fields = self._layout.span
-        return _Span._make(fields.unpack(self._memory.read(address, fields.size)))
-
-    def _read_allocation_bits(self, span: _Span) -> int:
-        data = self._memory.read(span.allocation_bits_address, (span.slot_count + 7) // 8)
-        return int.from_bytes(data, "little") & (1 << span.slot_count) - 1
+            # them. So no sweep may be under way, and the fields must agree with each other, and
+            # not change while the bits are read.
+            if (
+                lag in _SWEPT | _NOT_SWEPT
+                and span.used_count == span.free_index + (bits >> span.free_index).bit_count()
+                and span == _read_span(memory, program, span_address)
+            ):
+                return _Slots(span, bits, SlotState.NEW if lag in _SWEPT else SlotState.UNSWEPT)
+        return SlotState.UNKNOWN
 
 
-def _get_arena_number(address: int) -> int:
-    return (address + _ARENA_BASE_OFFSET) // ARENA_BYTES
+def _find_span(memory: ProcessMemory, program: GoProgram, arena_index: int, address: int) -> int:
+    """Return the address of the mspan that last had this page, like runtime.spanOf; 0 if none."""
+    if address >= _ARENA_BASE_OFFSET:
+        return 0
+    number = (address + _ARENA_BASE_OFFSET) // ARENA_BYTES
+    arena = memory.read_word(arena_index + number * WORD_BYTES)
+    page = address % ARENA_BYTES // PAGE_BYTES
+    return arena and memory.read_word(arena + program.arena_spans + page * WORD_BYTES)
+
+
+def _read_span(memory: ProcessMemory, program: GoProgram, address: int) -> _Span:
+    return _Span._make(program.span.read(memory, address))
+
+
+def _find_generation(memory: ProcessMemory, program: GoProgram, arenas_at: int) -> int:
+    """Return the address of mheap.sweepgen, which is the field before the slice `allspans`."""
+    for distance in range(3, _MAX_WORDS_BEFORE_INDEX):
+        at = arenas_at - distance * WORD_BYTES
+        array, length, capacity = memory.read_words(at, 3 * WORD_BYTES)
+        if array and not array % _OS_PAGE_BYTES and 0 < length <= capacity < ARENA_BYTES:
+            span = _read_span(memory, program, memory.read_word(array))
+            if span.start and not span.start % PAGE_BYTES:
+                return at - WORD_BYTES
+    raise ProcessReadError("its heap does not have the usual layout")

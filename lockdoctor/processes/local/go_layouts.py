@@ -1,51 +1,37 @@
-"""Where each Go release keeps the fields of its runtime that lockdoctor reads."""
+"""Which builds of Go lockdoctor reads, and the layouts that their binaries do not describe."""
 
-import struct
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO
 
+from lockdoctor.core.formatting import safe
+from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local import go_binary
 
+# Add a release only after tests/e2e/test_local_{sessions,goroutines}.py have passed with it.
+TESTED_VERSIONS = range(21, 28)
+"""The minor versions: 27 is Go 1.27."""
 
-class RuntimeLayout(NamedTuple):
-    """The byte offsets of fields in the runtime's structs, on amd64."""
+_HARMLESS_EXPERIMENTS = frozenset({"nodwarf5"})
+"""Fedora's Go has this one, which changes only debug data. Others may change the collector."""
 
-    arena_spans: int
-    """heapArena.spans, in runtime/mheap.go."""
-    span: struct.Struct
-    """The fields of go_heap's _Span within an mspan, in runtime/mheap.go."""
-    channel_receivers: int
-    """hchan.recvq, in runtime/chan.go."""
-    goroutine_start: int
-    """g.startpc, in runtime/runtime2.go."""
-
-
-_SPAN_1_21 = struct.Struct("<24xQQ8xQQ8xQ16xI4xHBB4xQ")
-_SPAN_1_22 = struct.Struct("<24xQQ8xHH4x8xQ16xI4xHBB4xQ")
-
-# Add a release only after tests/e2e/test_local_sessions.py has passed with it. A program from any
-# other release has no layout, so the state of its sessions is not known.
-RUNTIME_LAYOUTS = frozendict(
-    {
-        21: RuntimeLayout(0x104000, _SPAN_1_21, 56, 296),
-        22: RuntimeLayout(0, _SPAN_1_22, 56, 296),
-        23: RuntimeLayout(0, _SPAN_1_22, 64, 304),
-        24: RuntimeLayout(0, _SPAN_1_22, 64, 304),
-        25: RuntimeLayout(0, _SPAN_1_22, 64, 296),
-        26: RuntimeLayout(0, _SPAN_1_22, 64, 304),
-        27: RuntimeLayout(0, _SPAN_1_22, 64, 304),
-    }
-)
-"""The layouts by minor version: 27 is Go 1.27."""
-
+_LAST_WITH_ARENA_BITMAP = 21
 _FIRST_WITH_SPLIT_GROUPS = 28
 
 
-def find_runtime_layout(file: BinaryIO) -> RuntimeLayout | None:
-    """Return the layout of a 64-bit Go binary's runtime; None unless such a build was tested."""
-    build = go_binary.read_build(file)
-    # A GOEXPERIMENT may change the layout or the collector.
-    is_tested = build.is_amd64 and not build.experiments
-    return RUNTIME_LAYOUTS.get(build.minor_version) if is_tested else None
+def require_tested(build: go_binary.GoBuild) -> None:
+    """Raise a ProcessReadError that names the cause, unless such a build was tested."""
+    if not build.is_amd64:
+        raise ProcessReadError("only programs for amd64 can be read")
+    if build.minor_version not in TESTED_VERSIONS:
+        version = f"Go 1.{build.minor_version}" if build.minor_version else "an unknown Go"
+        tested = f"1.{TESTED_VERSIONS[0]} to 1.{TESTED_VERSIONS[-1]}"
+        raise ProcessReadError(f"it was built with {version}, and only {tested} can be read")
+    if unknown := sorted(build.experiments - _HARMLESS_EXPERIMENTS):
+        raise ProcessReadError(f"it was built with GOEXPERIMENT={safe(','.join(unknown))}")
+
+
+def find_arena_spans_offset(build: go_binary.GoBuild) -> int:
+    """Return the offset of heapArena.spans in runtime/mheap.go, which has no type descriptor."""
+    return 0x104000 if build.minor_version <= _LAST_WITH_ARENA_BITMAP else 0
 
 
 def find_map_value_offset(file: BinaryIO) -> int:

@@ -16,7 +16,8 @@ from typing import BinaryIO
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, Privilege, ProcessPart, SourcePart
-from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies, SessionState
+from lockdoctor.core.evidence.holder_state import HeldMutex, HolderState
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.formatting import count, duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ConfigError, ProcessReadError
@@ -25,7 +26,7 @@ from lockdoctor.processes.local import go_binary, procfs
 from lockdoctor.processes.local.connections import Socket, find_clients
 from lockdoctor.processes.local.go_layouts import find_map_value_offset
 from lockdoctor.processes.local.go_memory import MapEntry, find_kept_alive
-from lockdoctor.processes.local.go_sessions import find_session_layout, read_session_states
+from lockdoctor.processes.local.go_reader import GoReader
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.python_memory import find_live_ints
 from lockdoctor.processes.local.reply_watch import ReplyWatch
@@ -41,7 +42,7 @@ TOTAL_TIMEOUT_S = 60.0
 """The time limit for searching all processes."""
 
 SESSIONS_TIMEOUT_S = 20.0
-"""The part of the total that may go to the states of sessions, once all holders are known."""
+"""The part of the total that may go to sessions and goroutines, once all holders are known."""
 
 RESOLVE_TIMEOUT_S = 3.0
 """The time limit for DNS. Members often advertise names that only their peers can resolve."""
@@ -74,6 +75,7 @@ class LocalProcesses:
         self._pids = tuple(dict.fromkeys(pids))
         self._endpoints = endpoints
         self._discover = discover
+        self._reader = GoReader()
 
     async def poll(self, *, is_last: bool) -> ProcessData:  # noqa: ARG002
         """Return nothing: there is nothing to search for until the scan has its leases."""
@@ -87,15 +89,16 @@ class LocalProcesses:
         own, advertised = _parse_hosts(self._endpoints), _parse_hosts(client_urls)
         endpoints = cluster_addresses(*await asyncio.gather(*map(_resolve, (own, advertised))))
         ports = {port for _, port in own | advertised}
-        search = _HostSearch(self.name, self._pids, discover=self._discover)
+        search = _HostSearch(self.name, self._pids, self._reader, discover=self._discover)
         return await search.find_go_clients(leases, endpoints, ports)
 
 
 class _HostSearch:
     """One search for Go's keepalive maps, Python's ints and replies, which share time limits."""
 
-    def __init__(self, name: str, pids: Sequence[int], *, discover: bool) -> None:
+    def __init__(self, name: str, pids: Sequence[int], reader: GoReader, *, discover: bool) -> None:
         self._part, self._pids, self._discover = SourcePart(name), pids, discover
+        self._reader = reader
         self._until = time.monotonic() + TOTAL_TIMEOUT_S
         self._spent_s: dict[int, float] = {}
         """How long each process has been searched."""
@@ -107,10 +110,38 @@ class _HostSearch:
     async def find_go_clients(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
     ) -> ProcessData:
-        """Return the processes, with the leases in their keepalive maps and their sessions."""
-        return await self._run(
-            lambda: self._add_sessions(self._search(leases, endpoints, ports)), ProcessData()
-        )
+        """Return the processes, with the leases in their keepalive maps."""
+        return await self._run(partial(self._search, leases, endpoints, ports), ProcessData())
+
+    async def mark_goroutines(self, found: ProcessData, mutexes: Collection[HeldMutex]) -> None:
+        """Remember what the Go holders are doing, for the search at the end of the scan."""
+
+        def mark() -> list[_Result]:
+            until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
+            for process in _list_applications(found.local):
+                self._reader.read_first(process, mutexes, until)
+            return []
+
+        await self._run(mark, found)
+
+    async def read_go_clients(
+        self, found: ProcessData, mutexes: Collection[HeldMutex]
+    ) -> ProcessData:
+        """Add the states of sessions and holders, without risking the holders already found."""
+        holders: dict[bytes, HolderState] = {}
+
+        def read() -> list[_Result]:
+            until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
+            processes = {process.pid: process for process in found.local}
+            for process in _list_applications(found.local):
+                entries = self._map_entries[process.pid]
+                processes[process.pid], own = self._reader.read_last(
+                    process, entries, mutexes, until
+                )
+                holders.update(own)
+            return [*processes.values(), *found.coverage_gaps]
+
+        return replace(await self._run(read, found), holders=dict(holders))
 
     async def find_candidates(self, found: ProcessData, leases: Sequence[LeaseId]) -> ProcessData:
         """Add to each Python process which of the leases' IDs it has."""
@@ -133,7 +164,8 @@ class _HostSearch:
             results = [*earlier.local, *earlier.coverage_gaps, gap]
             is_stuck = True
         local = tuple(result for result in results if isinstance(result, LocalProcess))
-        return ProcessData(
+        return replace(
+            earlier,
             local=local,
             coverage_gaps=tuple(result for result in results if isinstance(result, CoverageGap)),
             further_search=self if local and not is_stuck else None,
@@ -206,24 +238,6 @@ class _HostSearch:
                 " may be missing. Use --pprof, or --pid with this process alone"
             )
             yield _coverage_gap(ProcessPart(process.name), why)
-
-    def _add_sessions(self, results: Iterable[_Result]) -> list[_Result]:
-        """Add the states of sessions. This comes last, so that it takes no time from holders."""
-        until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
-        return [
-            replace(result, sessions=frozendict(self._read_sessions(result.pid, until)))
-            if isinstance(result, LocalProcess) and result.leases
-            else result
-            for result in results
-        ]
-
-    def _read_sessions(self, pid: int, until: float) -> dict[LeaseId, SessionState]:
-        """Return the known states of a process's sessions; nothing if it has exited."""
-        with contextlib.suppress(OSError), procfs.open_go_binary(pid) as binary:
-            if binary and time.monotonic() < until and (layout := find_session_layout(binary)):
-                with contextlib.closing(ProcessMemory(PROC / str(pid))) as memory:
-                    return read_session_states(memory, layout, self._map_entries[pid], until)
-        return {}
 
     def _search(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]

@@ -2,10 +2,11 @@
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from lockdoctor.processes.local.words import WORD_BYTES
+from lockdoctor.runtime.system import PROC
 
 CHUNK_BYTES = 1 << 18
 """Bytes searched at a time; small enough to stay in the CPU's cache."""
@@ -16,14 +17,15 @@ PAGEMAP_BYTES = 1 << 28
 _HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[(?:heap|anon:)[^\n]*)?$")
 """A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
 
-_WRITABLE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p ")
+_WRITABLE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p ([0-9a-f]+) ")
 """Any private writable mapping, including the global variables of the executable."""
 
 # The last byte of an entry in /proc/PID/pagemap has bit 63, "present in RAM", and bit 62,
-# "swapped". The kernel also sets the latter while it moves a page.
+# "swapped". The kernel also sets the latter while it moves a page, and for a guard page, which has
+# bit 58 and no content. Since 2.42, glibc puts one under the stack of each thread.
 _ENTRY_BYTES = 8
 _PRESENT = re.compile(rb"[\x80-\xff]+")
-_SWAPPED = re.compile(rb"[\x40-\x7f]+")
+_SWAPPED = re.compile(b"[%s]+" % re.escape(bytes(n for n in range(0x40, 0x80) if not n & 0x04)))
 
 
 class ProcessMemory:
@@ -42,6 +44,11 @@ class ProcessMemory:
         self.skipped: list[range] = []
         """The addresses that have content which `chunks` did not yield, as when swapped out."""
 
+    def shares_clock(self) -> bool:
+        """Return whether the process's monotonic clock is ours. A time namespace shifts it."""
+        own, other = (path / "ns" / "time" for path in (PROC / "self", self._directory))
+        return not own.exists() or own.samefile(other)
+
     def close(self) -> None:
         """Close the memory file."""
         os.close(self._descriptor)
@@ -59,6 +66,10 @@ class ProcessMemory:
         """Return the unsigned 64-bit word at an address, or 0 if it is not mapped."""
         return int.from_bytes(self.read(address, WORD_BYTES), "little")
 
+    def read_words(self, address: int, size: int) -> Sequence[int]:
+        """Return the unsigned 64-bit words in `size` bytes."""
+        return memoryview(self.read(address, size - size % WORD_BYTES)).cast("Q")
+
     def _read_mapped(self, address: int, size: int) -> bytes:
         """Return up to `size` bytes, ending before the first that is not mapped."""
         try:
@@ -71,9 +82,16 @@ class ProcessMemory:
 
     def list_regions(self, *, with_files: bool = False) -> list[range]:
         """Return the addresses of the private writable mappings, by default the anonymous ones."""
-        pattern = _WRITABLE if with_files else _HEAP
+        matches = self._match_mappings(_WRITABLE if with_files else _HEAP)
+        return [range(int(m[1], 16), int(m[2], 16)) for m in matches]
+
+    def list_file_origins(self) -> list[int]:
+        """Return where byte 0 of its file would be, for each private, writable mapping."""
+        return [int(m[1], 16) - int(m[3], 16) for m in self._match_mappings(_WRITABLE)]
+
+    def _match_mappings(self, pattern: re.Pattern[bytes]) -> list[re.Match[bytes]]:
         with (self._directory / "maps").open("rb") as maps:
-            return [range(int(m[1], 16), int(m[2], 16)) for m in map(pattern.match, maps) if m]
+            return list(filter(None, map(pattern.match, maps)))
 
     def chunks(self, regions: Iterable[range] | None = None) -> Iterator[tuple[int, bytes]]:
         """
@@ -81,8 +99,10 @@ class ProcessMemory:
 
         Only resident pages are read, since reading another page faults it in.
         """
+        page = self._page_bytes
         for region in self.list_regions() if regions is None else regions:
-            for first, last in self._resident_ranges(region.start, region.stop):
+            start, end = region.start - region.start % page, region.stop + -region.stop % page
+            for first, last in self._resident_ranges(start, end):
                 for address in range(first, last, CHUNK_BYTES):
                     size = min(CHUNK_BYTES, last - address)
                     chunk = self._read_mapped(address, size)

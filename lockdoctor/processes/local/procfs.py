@@ -15,6 +15,7 @@ lazy import pwd  # not on every platform
 from lockdoctor.core.evidence.process_data import Frame, Listener, LocalProcess
 from lockdoctor.processes.local import go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
+from lockdoctor.processes.local.go_functions import list_functions
 from lockdoctor.processes.local.liveness import read_process_id
 from lockdoctor.processes.local.logs import find_logs
 from lockdoctor.processes.local.script_name import find_script_name, language_of_program
@@ -209,7 +210,7 @@ def open_go_binary(pid: int) -> Iterator[BinaryIO | None]:
 def read_go_functions(pid: int) -> list[Frame]:
     """Return the first line of each Go function in a process; nothing if that cannot be read."""
     with contextlib.suppress(OSError), open_go_binary(pid) as binary:
-        return go_binary.list_functions(binary) if binary else []
+        return list_functions(binary) if binary else []
     return []
 
 

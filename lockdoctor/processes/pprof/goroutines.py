@@ -19,7 +19,7 @@ from lockdoctor.core.evidence.process_data import (
 )
 from lockdoctor.core.locks.leases import LeaseId
 
-_CLIENT = (
+CLIENT_PACKAGE = (
     r"(?<![\w.-])(?:github\.com/coreos/etcd/clientv3"  # up to 3.3
     r"|go\.etcd\.io/etcd/(?:v\d+/)?clientv3"  # 3.4
     r"|go\.etcd\.io/etcd/client/v\d+)"  # 3.5 and later
@@ -30,12 +30,12 @@ The import path of etcd's Go client, which may follow a vendor directory.
 Source: the packages of each release, and goroutine dumps of clients 3.4.23, 3.5.1, 3.6.8 and 3.7.5.
 """
 
-_SESSION = re.compile(_CLIENT + r"/concurrency\.(?:[\w.]+\.)?NewSession\.func\d+$")
-_KEEP_ALIVE = re.compile(_CLIENT + r"\.\(\*lessor\)\.keepAliveCtxCloser$")
-_CLIENT_LOOP = re.compile(_CLIENT + r"\.\(\*lessor\)\.recvKeepAliveLoop$")
-_WAITING = re.compile(_CLIENT + r"/concurrency\.waitDeletes?$")
-_LOCK = re.compile(_CLIENT + r"/concurrency\.\(\*Mutex\)\.\w+$")
-_CAMPAIGN = re.compile(_CLIENT + r"/concurrency\.\(\*Election\)\.\w+$")
+_SESSION = re.compile(CLIENT_PACKAGE + r"/concurrency\.(?:[\w.]+\.)?NewSession\.func\d+$")
+_KEEP_ALIVE = re.compile(CLIENT_PACKAGE + r"\.\(\*lessor\)\.keepAliveCtxCloser$")
+_CLIENT_LOOP = re.compile(CLIENT_PACKAGE + r"\.\(\*lessor\)\.recvKeepAliveLoop$")
+_WAITING = re.compile(CLIENT_PACKAGE + r"/concurrency\.waitDeletes?$")
+_LOCK = re.compile(CLIENT_PACKAGE + r"/concurrency\.\(\*Mutex\)\.\w+$")
+_CAMPAIGN = re.compile(CLIENT_PACKAGE + r"/concurrency\.\(\*Election\)\.\w+$")
 _LIBRARY_CODE = re.compile(
     r"(?:^|/)(?:go\.etcd\.io/etcd|github\.com/coreos/etcd)/"
     r"|^(?:runtime|sync|internal|context|time|syscall|os|io|net|bufio|fmt|reflect)[./]"

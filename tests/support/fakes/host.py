@@ -27,8 +27,8 @@ class FakeHost:
                 )
             )
 
-        def add_states(report, found):
-            report = add_local_evidence(report, found)
+        def add_states(report, *found):
+            report = add_local_evidence(report, *found)
             locks = (
                 replace(lock, holder_state=self._states.get(lock.lock.name, lock.holder_state))
                 for lock in report.all_locks

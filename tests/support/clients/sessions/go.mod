@@ -21,3 +21,7 @@ require (
 	google.golang.org/grpc v1.86.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )
+
+require example.com/standby v0.0.0
+
+replace example.com/standby => ./standby

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"example.com/standby"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
@@ -24,6 +25,10 @@ var (
 	// A variable with an initial value is in the executable's data segment, not in anonymous memory.
 	initializedJob = job{attempts: 1}
 	zeroJob        job
+
+	initializedLease clientv3.LeaseID = 1
+	zeroLease        clientv3.LeaseID
+	latestState      any
 )
 
 // work stands for a job that takes longer than any test.
@@ -53,6 +58,12 @@ func recurse(depth int) int {
 		return 0
 	}
 	return recurse(depth-1) + frame[depth/2%64]
+}
+
+// claim tries to become the active worker, with a key that is always taken.
+func claim(lease int64) {
+	client.Txn(ctx).If(clientv3.Compare(clientv3.Version("/active"), "<", 0)).
+		Then(clientv3.OpPut("/active", "", clientv3.WithLease(clientv3.LeaseID(lease)))).Commit()
 }
 
 func runShortJobs(l label) {
@@ -202,6 +213,75 @@ var holders = map[label]func(l label, ready func()){
 		ready()
 	},
 
+	{"id-in-struct", onlyID}: func(l label, ready func()) {
+		// It starts like a Session: two pointers and the ID.
+		retain(&struct {
+			client *clientv3.Client
+			job    *job
+			lease  clientv3.LeaseID
+		}{client, &job{attempts: 60}, l.open().Lease()})
+		ready()
+	},
+	{"id-in-variable", onlyID}: func(l label, ready func()) {
+		lease := l.open().Lease()
+		work(ready)
+		client.Revoke(ctx, lease)
+	},
+	{"id-on-moving-stack", onlyID}: func(l label, ready func()) {
+		lease := l.open().Lease()
+		moveStack(ready)
+		client.Revoke(ctx, lease)
+	},
+	{"id-in-deferred-call", onlyID}: func(l label, ready func()) {
+		defer client.Revoke(ctx, l.open().Lease())
+		work(ready)
+	},
+	{"id-in-library", onlyID}: func(l label, ready func()) {
+		go standby.Poll(int64(l.open().Lease()), claim)
+		ready()
+	},
+	{"id-in-initialized-global", onlyID}: func(l label, ready func()) {
+		initializedLease = l.open().Lease()
+		work(ready)
+		client.Revoke(ctx, initializedLease)
+	},
+	{"id-in-zero-global", onlyID}: func(l label, ready func()) {
+		zeroLease = l.open().Lease()
+		work(ready)
+		client.Revoke(ctx, zeroLease)
+	},
+	{"id-as-map-key", onlyID}: func(l label, ready func()) {
+		retain(map[clientv3.LeaseID]string{l.open().Lease(): l.name})
+		ready()
+	},
+	{"id-in-channel", onlyID}: func(l label, ready func()) {
+		leases := make(chan clientv3.LeaseID, 1)
+		leases <- l.open().Lease()
+		retain(leases)
+		ready()
+	},
+	{"id-being-sent", onlyID}: func(l label, ready func()) {
+		leases := make(chan clientv3.LeaseID)
+		retain(leases)
+		lease := l.open().Lease()
+		ready()
+		leases <- lease
+	},
+	{"id-in-option", onlyID}: func(l label, ready func()) {
+		retain(clientv3.WithLease(l.open().Lease()))
+		ready()
+	},
+	{"id-in-reallocated-struct", onlyID}: func(l label, ready func()) {
+		state := &struct{ lease clientv3.LeaseID }{l.open().Lease()}
+		ready()
+		for {
+			next := *state
+			state = &next
+			latestState = state
+			time.Sleep(40 * time.Millisecond)
+		}
+	},
+
 	{"leaked-lock", dropped}: func(l label, ready func()) {
 		l.lock(l.open())
 		ready()
@@ -214,15 +294,6 @@ var holders = map[label]func(l label, ready func()){
 		for i := 0; i < 20; i++ {
 			l.open()
 		}
-		ready()
-	},
-	{"only-the-id", dropped}: func(l label, ready func()) {
-		// It starts like a Session: two pointers and the ID.
-		retain(&struct {
-			client *clientv3.Client
-			job    *job
-			lease  clientv3.LeaseID
-		}{client, &job{attempts: 60}, l.open().Lease()})
 		ready()
 	},
 	{"only-the-done-channel", dropped}: func(l label, ready func()) {

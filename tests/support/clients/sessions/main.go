@@ -9,6 +9,8 @@
 //	storm        collects garbage all the time, and reuses the freed memory
 //	large        is calm, with a heap of 1 GB and 5,000 more dropped sessions
 //
+// The modes in scenes.go run other programs instead.
+//
 // It uses nothing newer than Go 1.21, because it is built with every supported release.
 package main
 
@@ -32,7 +34,8 @@ const (
 	copied    = "copied"     // the program has only a copy of the struct
 	shortLife = "short-life" // the program has it until it closes it, which it soon does
 	noSession = "no-session" // the lease never had one
-	dropped   = "dropped"    // it is garbage
+	onlyID    = "only-id"    // it is garbage, but the program has the lease's ID
+	dropped   = "dropped"    // it is garbage, and so is the ID
 )
 
 var (
@@ -105,6 +108,11 @@ func main() {
 		debug.SetGCPercent(-1)
 	}
 	client = must(clientv3.New(clientv3.Config{Endpoints: []string{os.Args[1]}, DialTimeout: time.Minute}))
+	if scene, ok := scenes[mode]; ok {
+		scene()
+		emit(map[string]string{"event": "ready", "pid": fmt.Sprint(os.Getpid())})
+		collectRegularly()
+	}
 	var started sync.WaitGroup
 	for l, hold := range holders {
 		started.Add(1)
@@ -121,6 +129,7 @@ func main() {
 	}
 	emit(map[string]string{"event": "ready", "pid": fmt.Sprint(os.Getpid())})
 	if mode != "storm" {
+		debug.SetGCPercent(-1) // the garbage of the keepalives stays
 		select {}
 	}
 	for i := 0; i < 3; i++ {

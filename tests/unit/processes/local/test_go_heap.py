@@ -4,19 +4,25 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.processes.local.go_heap import PAGE_BYTES, GoHeap, Slot, SlotState
-from lockdoctor.processes.local.go_layouts import RUNTIME_LAYOUTS
-from tests.support.fakes.go_process import GLOBALS, SPAN_FIELDS_1_22, FakeGoMemory
+from lockdoctor.errors import ProcessReadError
+from lockdoctor.processes.local.go_heap import PAGE_BYTES, Slot, SlotState
+from tests.support.fakes.go_process import (
+    GENERATION,
+    GLOBALS,
+    SPAN_FIELDS_1_22,
+    FakeGoMemory,
+    FakeGoProgram,
+)
 
 UNKNOWN = Slot(SlotState.UNKNOWN)
 
 
 def find_heap(memory):
-    return GoHeap.find(memory, memory.layout, memory.allocate(112))
+    return memory.open().heap
 
 
 @given(
-    version=st.sampled_from(sorted(RUNTIME_LAYOUTS)),
+    version=st.sampled_from([21, 27]),
     slot_bytes=st.sampled_from([8, 48, 64, 1408, 5 * PAGE_BYTES]),
     arena=st.integers(0, 60),
     data=st.data(),
@@ -35,7 +41,11 @@ def test_slot_is_free_only_if_it_neither_survived_nor_was_allocated_since(
     slot = find_heap(memory).read_slot(address)
 
     unmarked = SlotState.NEW if index < free_index else SlotState.FREE
-    assert slot == Slot(SlotState.SURVIVOR if index in survivors else unmarked, slot_bytes)
+    assert slot == Slot(
+        SlotState.SURVIVOR if index in survivors else unmarked,
+        start + index * slot_bytes,
+        slot_bytes,
+    )
 
 
 def test_green_teas_mark_bits_at_the_end_of_a_span_are_no_slot():
@@ -44,13 +54,13 @@ def test_green_teas_mark_bits_at_the_end_of_a_span_are_no_slot():
     heap = find_heap(memory)
 
     assert heap.read_slot(start + 126 * 64 - 1).state is SlotState.SURVIVOR
-    assert heap.read_slot(start + 126 * 64) == UNKNOWN
+    assert heap.read_slot(start + 126 * 64) == Slot(SlotState.FREE)
 
 
 @pytest.mark.parametrize(
     "fields",
     [
-        pytest.param({"state": 2}, id="stack"),
+        pytest.param({"sweepgen": GENERATION - 1}, id="paused in a sweep that frees nothing"),
         pytest.param({"startAddr": 0, "state": 0}, id="zeros"),
         pytest.param({"startAddr": 12345, "state": 0}, id="no mspan"),
         pytest.param({"allocCount": 2}, id="sweep or allocation half done"),
@@ -73,6 +83,28 @@ def test_page_is_free_once_its_mspan_is_dead_or_has_other_pages(fields):
     assert find_heap(memory).read_slot(start) == Slot(SlotState.FREE)
 
 
+@pytest.mark.parametrize(
+    ("lag", "state"),
+    [(0, SlotState.NEW), (3, SlotState.NEW), (-2, SlotState.UNSWEPT), (1, SlotState.UNSWEPT)],
+)
+def test_unmarked_object_is_new_only_once_its_span_is_swept(lag, state):
+    memory = FakeGoMemory()
+    start = memory.add_span(64, free_index=1, sweepgen=GENERATION + lag)
+
+    assert find_heap(memory).read_slot(start).state is state
+
+
+def test_span_is_read_again_only_after_a_refresh():
+    memory = FakeGoMemory()
+    start, heap = memory.add_span(64), find_heap(memory)
+    heap.read_slot(start)
+    memory.change_span(start, freeindex=1, allocCount=1)
+
+    assert heap.read_slot(start).state is SlotState.FREE
+    heap.refresh()
+    assert heap.read_slot(start).state is SlotState.NEW
+
+
 @pytest.mark.parametrize(("sweep_count", "state"), [(2, SlotState.FREE), (99, SlotState.UNKNOWN)])
 def test_span_that_is_swept_during_a_read_is_read_again(sweep_count, state):
     class SweptMemory(FakeGoMemory):
@@ -80,7 +112,7 @@ def test_span_that_is_swept_during_a_read_is_read_again(sweep_count, state):
 
         def read(self, address, size):
             if generation := next(self.generations, None):
-                self.change_span(start, sweepgen=generation)
+                self.change_span(start, sweepgen=GENERATION + 3 * (generation % 2))
             return super().read(address, size)
 
     memory = SweptMemory()
@@ -99,8 +131,15 @@ def test_address_outside_any_span_is_unknown(address):
 @pytest.mark.parametrize(("actual", "assumed"), [(21, 27), (27, 21)])
 def test_heap_of_another_layout_is_not_found(actual, assumed):
     memory = FakeGoMemory(actual)
+    memory.program.span = FakeGoProgram(assumed).span
 
-    assert GoHeap.find(memory, RUNTIME_LAYOUTS[assumed], memory.allocate(112)) is None
+    with pytest.raises(ProcessReadError, match="its heap"):
+        memory.open()
+
+
+def test_search_for_the_heap_stops_at_its_deadline():
+    with pytest.raises(ProcessReadError, match="too long"):
+        FakeGoMemory().open(until=0)
 
 
 @given(st.dictionaries(st.sampled_from(sorted(SPAN_FIELDS_1_22)), st.integers(0, (1 << 64) - 1)))

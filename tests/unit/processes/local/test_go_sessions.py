@@ -7,26 +7,33 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.core.evidence.process_data import SessionState
+from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local.go_heap import SlotState
-from lockdoctor.processes.local.go_layouts import RUNTIME_LAYOUTS
 from lockdoctor.processes.local.go_memory import find_kept_alive
-from lockdoctor.processes.local.go_sessions import SessionLayout, read_session_states
-from tests.support.fakes.go_process import GLOBALS, FakeGoMemory, FakeKeepAlive
+from lockdoctor.processes.local.go_process import Status
+from lockdoctor.processes.local.go_sessions import SessionReader
+from tests.support.fakes.go_process import (
+    CLIENT,
+    FRAME_BYTES,
+    GENERATION,
+    GLOBALS,
+    NEW_SESSION,
+    FakeGoMemory,
+    FakeKeepAlive,
+)
 
 LEASE = 0x694D_A2AF_2190_1807
-NEW_SESSION = 0x50_0000
-"""From runtime.goexit to the code of NewSession's goroutine."""
 
-DROPPED, KEPT, NOT_KNOWN = SessionState.DROPPED, SessionState.KEPT, SessionState.NOT_KNOWN
-SURVIVOR, NEW, FREE, STACK = SlotState
+KEPT, TOO_NEW, ID_KEPT, NOT_KNOWN, DROPPED = SessionState
+SURVIVOR, NEW, UNSWEPT, FREE, STACK, UNKNOWN = SlotState
 
 
 class Process(FakeGoMemory):
     """A process in which NewSession's goroutine runs for a lease, without a Session so far."""
 
-    def __init__(self, version=27, done_offset=48, lease=LEASE, code=NEW_SESSION, entry=SURVIVOR):
+    def __init__(self, version=27, lease=LEASE, code=NEW_SESSION, entry=SURVIVOR):
         super().__init__(version)
-        self.lease, self.done_offset = lease, done_offset
+        self.lease, self.done_offset = lease, self.program.session_done
         self.keep_alive = FakeKeepAlive(self, lease, code, entry)
         self.during_searches = []
         """What happens at the start of each search for Sessions."""
@@ -43,16 +50,24 @@ class Process(FakeGoMemory):
             self.during_searches.pop(0)()
         return super().list_regions(with_files=with_files)
 
-    def read_state(self, until=math.inf):
+    def read_state(self):
+        """Return the session's state. If it cannot be read, `why_unread` says why."""
         entries = find_kept_alive(self, {self.lease}, 8, math.inf).entries
-        layout = SessionLayout(self.layout, self.done_offset, NEW_SESSION)
-        return read_session_states(self, layout, entries, until).get(self.lease, NOT_KNOWN)
+        self.process = self.open()
+        reader = SessionReader(self.process, entries)
+        try:
+            reader.read_states()
+        except ProcessReadError as error:
+            self.why_unread = str(error)
+        return reader.states.get(self.lease, NOT_KNOWN)
 
 
-@pytest.mark.parametrize(("slot", "state"), [(SURVIVOR, KEPT), (NEW, NOT_KNOWN), (FREE, DROPPED)])
-@pytest.mark.parametrize(("version", "done_offset", "slot_bytes"), [(21, 32, 48), (27, 48, 64)])
-def test_session_has_the_state_of_its_slot(slot, state, version, done_offset, slot_bytes):
-    process = Process(version, done_offset)
+@pytest.mark.parametrize(
+    ("slot", "state"), [(SURVIVOR, KEPT), (NEW, TOO_NEW), (UNSWEPT, TOO_NEW), (FREE, DROPPED)]
+)
+@pytest.mark.parametrize(("version", "slot_bytes"), [(21, 48), (27, 64)])
+def test_session_has_the_state_of_its_slot(slot, state, version, slot_bytes):
+    process = Process(version)
     process.put_session(process.allocate(slot_bytes, slot))
 
     assert process.read_state() is state
@@ -64,14 +79,11 @@ def test_session_whose_slot_was_overwritten_is_dropped(lease):
 
 
 @pytest.mark.parametrize(("options", "state"), [(SURVIVOR, NOT_KNOWN), (FREE, DROPPED)])
-@pytest.mark.parametrize(
-    "place", ["stack", "global", "slice that has moved", "stack that has moved"]
-)
+@pytest.mark.parametrize("place", ["stack", "slice that has moved", "stack that has moved"])
 def test_copy_without_a_slot_in_use_is_dropped_only_if_its_options_are_free(place, options, state):
     process = Process()
     addresses = {
         "stack": process.allocate(2048, STACK),
-        "global": GLOBALS,
         "slice that has moved": process.allocate(1408, FREE),
         "stack that has moved": process.add_span(2048, state=0),
     }
@@ -81,7 +93,7 @@ def test_copy_without_a_slot_in_use_is_dropped_only_if_its_options_are_free(plac
 
 
 @given(
-    version=st.sampled_from(sorted(RUNTIME_LAYOUTS)),
+    version=st.sampled_from([21, 27]),
     slots=st.lists(st.sampled_from([SURVIVOR, NEW, FREE, STACK]), max_size=4),
     # The copies begin, straddle and end a chunk.
     offset=st.sampled_from(range(4096 - 64, 4096 + 16, 8)),
@@ -91,7 +103,7 @@ def test_any_copy_in_use_counts_wherever_it_is(version, slots, offset):
     for slot in slots:
         process.put_session(process.allocate(8192, slot) + offset, FREE if slot is FREE else NEW)
 
-    otherwise = NOT_KNOWN if {NEW, STACK} & {*slots} else DROPPED
+    otherwise = TOO_NEW if NEW in slots else NOT_KNOWN if STACK in slots else DROPPED
     assert process.read_state() is (KEPT if SURVIVOR in slots else otherwise)
 
 
@@ -99,9 +111,9 @@ def test_any_copy_in_use_counts_wherever_it_is(version, slots, offset):
     ("change", "state"),
     [
         ({"options": (60, LEASE)}, KEPT),
-        ({"options": (60, LEASE + 1)}, DROPPED),
-        ({"options": (0, 0)}, DROPPED),
-        ({"has_done": False}, DROPPED),
+        ({"options": (60, LEASE + 1)}, ID_KEPT),
+        ({"options": (0, 0)}, ID_KEPT),
+        ({"has_done": False}, ID_KEPT),
     ],
     ids=str,
 )
@@ -114,13 +126,13 @@ def test_other_struct_with_the_id_is_no_session(change, state):
 
 def test_bytes_of_a_session_under_a_new_string_are_no_session():
     process = Process()
-    process.put_session(process.allocate(64, spanclass=13))  # odd: without pointers
+    process.put_session(process.allocate(64, NEW, spanclass=13))  # odd: without pointers
 
     assert process.read_state() is DROPPED
 
 
 def test_plain_keepalive_is_not_a_dropped_session():
-    assert Process(code=NEW_SESSION + 32).read_state() is NOT_KNOWN
+    assert Process(code="main.drain").read_state() is NOT_KNOWN
 
 
 @pytest.mark.parametrize(
@@ -145,13 +157,14 @@ def test_lease_with_a_second_reader_is_not_known():
     assert process.read_state() is NOT_KNOWN
 
 
-@pytest.mark.parametrize("change", ["channel closed", "entry deleted", "entry reused"])
+@pytest.mark.parametrize("change", ["channel closed", "entry deleted", "entry reused", "g reused"])
 def test_session_that_is_closed_during_the_search_is_not_dropped(change):
     process = Process()
     writes = {
         "channel closed": (process.keep_alive.channel + 24, 8 | 1 << 32),
         "entry deleted": (process.keep_alive.entry + 8, 0),
         "entry reused": (process.keep_alive.entry, LEASE + 1),
+        "g reused": (process.keep_alive.goroutine.address, 99),
     }
     process.during_searches = [lambda: process.put(*writes[change])]
 
@@ -177,12 +190,149 @@ def test_nothing_is_dropped_if_memory_was_skipped(slot, state, earlier_searches)
     assert process.read_state() is state
 
 
+def test_swapped_memory_is_named_as_the_cause():
+    process = Process()
+    process.during_searches = [lambda: process.skipped.append(range(4096, 8192))]
+
+    assert (process.read_state(), process.why_unread) == (
+        NOT_KNOWN,
+        "a part of its memory is swapped out",
+    )
+
+
 def test_nothing_is_dropped_if_time_ran_out():
-    assert Process().read_state(until=0) is NOT_KNOWN
+    process = Process()
+    process.during_searches = [lambda: setattr(process.process, "_until", 0)]
+
+    assert (process.read_state(), process.why_unread) == (NOT_KNOWN, "reading it took too long")
 
 
-def test_nothing_is_dropped_with_the_layout_of_another_release():
-    process = Process(21)
-    process.layout = RUNTIME_LAYOUTS[22]
+def test_nothing_is_dropped_with_an_unknown_client():
+    process = Process()
+    process.program.session_done = None
+
+    assert (process.read_state(), process.why_unread) == (
+        NOT_KNOWN,
+        "its etcd client is not a known one",
+    )
+
+
+def test_nothing_is_known_before_the_first_collection():
+    process = Process()
+    process.put_session(process.allocate(64, NEW, sweepgen=0))
+    process.set_generation(0)
+
+    assert process.read_state() is NOT_KNOWN
+
+
+# The lease's ID
+
+
+@pytest.mark.parametrize("lease", [LEASE, -LEASE])
+@pytest.mark.parametrize(
+    ("slot", "state"),
+    [(SURVIVOR, ID_KEPT), (UNSWEPT, ID_KEPT), (UNKNOWN, ID_KEPT), (NEW, DROPPED), (FREE, DROPPED)],
+)
+def test_id_counts_in_an_object_that_may_have_survived_a_collection(slot, state, lease):
+    process = Process(lease=lease)
+    process.put(process.allocate(8, slot, spanclass=3), lease % (1 << 64))
+
+    assert process.read_state() is state
+
+
+def test_id_counts_after_the_clients_own_copy_in_the_same_chunk():
+    process = Process()
+    process.put(process.keep_alive.entry + 64, LEASE)
+
+    assert process.read_state() is ID_KEPT
+
+
+def test_id_counts_in_a_global_variable_with_an_initial_value():
+    process = Process()
+    process.put(GLOBALS, LEASE)
+
+    assert process.read_state() is ID_KEPT
+
+
+def test_id_counts_in_an_object_that_was_new_when_the_search_began():
+    process = Process()
+    address = process.allocate(8, NEW)
+    process.put(address, LEASE)
+    process.during_searches = [
+        lambda: None,
+        lambda: process.change_span(address, sweepgen=GENERATION - 2),
+    ]
+
+    assert process.read_state() is ID_KEPT
+
+
+@pytest.mark.parametrize(
+    ("function", "state"),
+    [
+        ("main.standBy", ID_KEPT),
+        ("example.com/library.Poll", ID_KEPT),
+        ("runtime.asyncPreempt", ID_KEPT),
+        ("runtime.selectgo", DROPPED),
+        (f"{CLIENT}.(*kv).Do", DROPPED),
+    ],
+)
+@pytest.mark.parametrize(
+    "offset", [0, FRAME_BYTES - 8, FRAME_BYTES + 16], ids=["first", "last", "argument"]
+)
+def test_id_counts_in_a_frame_outside_the_runtime_and_the_client(function, state, offset):
+    process = Process()
+    goroutine = process.add_goroutine("runtime.gopark", function, "runtime.main")
+    process.put(goroutine.frames[1] + offset, LEASE)
+
+    assert process.read_state() is state
+
+
+@pytest.mark.parametrize(
+    ("change", "state"),
+    [
+        ({}, DROPPED),
+        ({"status": Status.SYSCALL}, DROPPED),
+        ({"status": Status.DEAD}, DROPPED),
+        ({"status": 2}, ID_KEPT),  # running
+        ({"status": 8}, ID_KEPT),  # its stack is being copied
+        ({"saved_pc": 5}, ID_KEPT),
+        ({"saved_sp": 0}, ID_KEPT),
+    ],
+    ids=str,
+)
+def test_unused_part_of_a_stack_counts_only_if_it_cannot_be_unwound(change, state):
+    process = Process()
+    goroutine = process.add_goroutine("runtime.gopark", "main.work", **change)
+    process.put(goroutine.stack_start, LEASE)
+
+    assert process.read_state() is state
+
+
+@pytest.mark.parametrize("status", [Status.RUNNABLE, Status.SYSCALL, Status.LEAKED, 0x1004])
+def test_id_counts_in_any_live_goroutine(status):
+    process = Process()
+    process.add_goroutine("runtime.gopark", "main.exited", status=Status.DEAD)
+    process.put(process.add_goroutine("main.work", status=status).frames[0], LEASE)
+
+    assert process.read_state() is ID_KEPT
+
+
+@pytest.mark.parametrize(
+    ("function", "state"),
+    [
+        (f"{CLIENT}.(*lessor).KeepAlive.gowrap1", DROPPED),
+        (f"{CLIENT}/concurrency.stm.func1", ID_KEPT),
+    ],
+)
+def test_only_the_clients_loops_are_not_searched(function, state):
+    process = Process()
+    process.put(process.add_goroutine(function, status=2).frames[0], LEASE)
+
+    assert process.read_state() is state
+
+
+def test_nothing_is_dropped_if_a_stack_cannot_be_copied():
+    process = Process()
+    process.add_goroutine("main.work", status=2, stack_end=0)
 
     assert process.read_state() is NOT_KNOWN

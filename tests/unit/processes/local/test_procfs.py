@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.processes.local import go_binary, local_source
 from lockdoctor.processes.local.connections import Socket
+from lockdoctor.processes.local.go_functions import list_functions
 from lockdoctor.processes.local.local_source import LocalProcesses, cluster_addresses
 from lockdoctor.processes.local.procfs import parse_cgroup, parse_tcp_row
 
@@ -124,4 +125,4 @@ def test_a_file_that_only_starts_like_elf_is_not_go(tmp_path_factory, rest):
     path = tmp_path_factory.mktemp("elf") / "program"
     path.write_bytes(b"\x7fELF\x02" + rest + b"\xf1\xff\xff\xff\0\0\1\x08" + rest * 2)
     with path.open("rb") as file:
-        assert (go_binary.read_word_size(file), go_binary.list_functions(file)) == (None, [])
+        assert (go_binary.read_word_size(file), list_functions(file)) == (None, [])

@@ -23,6 +23,12 @@ class Host:
         found = replace(self.process, leases=frozenset(leases if self.process.is_go else ()))
         return ProcessData(local=(found,), further_search=self)
 
+    async def mark_goroutines(self, _found, _mutexes):
+        pass
+
+    async def read_go_clients(self, found, _mutexes):
+        return found
+
     async def find_candidates(self, found, leases):
         ids = frozenset(leases if self.process.is_cpython else ())
         return replace(found, local=(replace(self.process, int_leases=ids),))

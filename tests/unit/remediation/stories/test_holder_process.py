@@ -58,6 +58,12 @@ def start_java_processes(monkeypatch, leases_by_pid):
         )
 
     class Further:
+        async def mark_goroutines(self, _found, _mutexes):
+            pass
+
+        async def read_go_clients(self, found, _mutexes):
+            return found
+
         async def find_candidates(self, found, _leases):
             return found
 

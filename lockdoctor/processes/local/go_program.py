@@ -1,0 +1,216 @@
+"""What a Go binary says about its processes: the layout of each struct, and the code at a call."""
+
+import re
+import struct
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from operator import itemgetter
+from typing import BinaryIO, NamedTuple, Self
+
+from lockdoctor.core.evidence.process_data import Frame
+from lockdoctor.errors import ProcessReadError
+from lockdoctor.processes.local import go_layouts
+from lockdoctor.processes.local.go_binary import DAMAGE_ERRORS, Field, GoImage, read_build
+from lockdoctor.processes.local.go_functions import FramePointers, FunctionTable
+from lockdoctor.processes.local.memory import ProcessMemory
+from lockdoctor.processes.local.words import WORD_BYTES
+from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
+
+_PLUMBING = re.compile(
+    rf"^runtime[./]|^internal/|google\.golang\.org/grpc[./]|{CLIENT_PACKAGE}[./]"
+)
+_DEPENDENCY = re.compile(r"@v\d|(?:^|/)vendor/")
+"""The directory of a module from the module cache, or of a vendored one."""
+
+_SESSION_START = frozendict(client=0, opts=8, id=16)
+"""The first fields of a Session in clients 3.3 to 3.7, with their offsets."""
+
+_OPTIONS_START = frozendict(ttl=0, leaseID=8)
+"""The first fields of the sessionOptions that `opts` points to."""
+
+_GLOBALS = ("data", "edata"), ("bss", "ebss"), ("noptrbss", "enoptrbss")
+"""The moduledata's bounds of the sections with the runtime's variables."""
+
+
+class Record(NamedTuple):
+    """Reads some fields of a struct with one call."""
+
+    layout: struct.Struct
+    reorder: Callable[[Sequence[int]], Sequence[int]]
+
+    @classmethod
+    def of(cls, *fields: Field) -> Self:
+        """Return the reader of two or more unsigned fields, which it returns in this order."""
+        layout, end, ordered = "<", 0, sorted(fields)
+        for offset, size_bytes in ordered:
+            layout += f"{offset - end}x{' BH I   Q'[size_bytes]}"
+            end = offset + size_bytes
+        return cls(struct.Struct(layout), itemgetter(*map(ordered.index, fields)))
+
+    def read(self, memory: ProcessMemory, address: int) -> Sequence[int]:
+        return self.reorder(self.layout.unpack(memory.read(address, self.layout.size)))
+
+
+class Call(NamedTuple):
+    """The code at one return address."""
+
+    function: str
+    """The function that has the stack frame. Others may be inlined in it."""
+    frame_bytes: int
+    argument_bytes: int
+    frames: tuple[Frame, ...]
+    """The calls in the source, innermost first, without the wrappers that the compiler adds."""
+    is_plumbing: bool
+    """Whether the function is the runtime's, gRPC's or the etcd client's."""
+    is_application: bool
+    """Whether it is neither that, nor the standard library's."""
+
+
+class GoProgram:
+    """A Go binary of a tested build. Its addresses are the linker's, before any relocation."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        """
+        Read the layouts. The file may be closed afterward.
+
+        Raises:
+            ProcessReadError: The build is not tested, or something is missing. The message says so.
+        """
+        build = read_build(file)
+        go_layouts.require_tested(build)
+        self.arena_spans = go_layouts.find_arena_spans_offset(build)
+        self._own_roots = {"main", *(module.partition("/")[0] for module in build.modules)}
+        self.describe_call = cache(self._describe_call)
+        self.find_pointers = cache(self._find_pointers)
+        try:
+            self._image = GoImage(file)
+            self._read_module()
+            self._read_layouts()
+        except (*DAMAGE_ERRORS, KeyError, StopIteration):
+            raise ProcessReadError("its binary lacks the usual tables of Go's runtime") from None
+
+    def _read_module(self) -> None:
+        """Find runtime.firstmoduledata, which knows where the linker put everything else."""
+        image = self._image
+        if (table := FunctionTable.find(image)) is None:
+            raise ValueError("no function table")
+        self._table, self._types = table, image.loaded
+        fields = self._find_struct("pclntable", "gofunc")
+
+        def read(module: int, name: str) -> int:
+            return int(struct.unpack_from("<Q", image.data, module + fields[name].offset)[0])
+
+        self._header_pointer = next(
+            at
+            for at in image.find_pointers(table.offset, image.loaded)
+            if read(at - fields["pcHeader"].offset, "funcnametab")
+            == image.find_address(table.names)
+        )
+        module = self._header_pointer - fields["pcHeader"].offset
+        self._text = read(module, "text")
+        self._function_data = image.find_offset(read(module, "gofunc"))
+        self.globals = [range(read(module, start), read(module, end)) for start, end in _GLOBALS]
+        types = image.find_offset(read(module, "types"))
+        self._types = range(types, types + read(module, "etypes") - read(module, "types"))
+        # The number for a wrapper differs between releases, and the linker gives it to this one.
+        self._wrapper_kind = next(
+            function.kind
+            for function in table
+            if table.read_name(function.name) == "runtime.deferreturn"
+        )
+
+    def _read_layouts(self) -> None:
+        span = self._find_struct("freeindex", "allocBits")
+        names = "startAddr npages freeindex nelems allocBits sweepgen allocCount spanclass state"
+        self.span = Record.of(*(span[name] for name in (*names.split(), "elemsize")))
+        """Reads go_heap's _Span from an mspan."""
+        g, saved = self._find_struct("atomicstatus", "goid"), self._find_struct("ctxt", "lr", "bp")
+
+        def word_in(name: str, offset: int) -> Field:
+            return Field(g[name].offset + offset, WORD_BYTES)
+
+        names = (
+            "goid parentGoid atomicstatus startpc trackingSeq waitsince _defer syscallpc syscallsp"
+        )
+        self.goroutine = Record.of(
+            *(g[name] for name in names.split()),
+            *(word_in("sched", saved[name].offset) for name in ("pc", "sp")),
+            *(word_in("stack", offset) for offset in (0, WORD_BYTES)),
+        )
+        """Reads go_process's Goroutine from a g."""
+        self.goroutine_self = g["sched"].offset + saved["g"].offset
+        """Where a g that has run points to itself."""
+        self.deferred_call = Record.of(
+            *itemgetter("fn", "link")(self._find_struct("link", "fn", "heap"))
+        )
+        self.channel_receivers = self._find_struct("recvq", "sendq")["recvq"].offset
+        self.session_done = self._find_session_done()
+        """The offset of Session.donec; None unless the program has exactly one known Session."""
+
+    def _find_session_done(self) -> int | None:
+        # A Session of another shape would never be found, and so would always look dropped.
+        def list_structs(name: str, start: Mapping[str, int]) -> list[dict[str, Field]]:
+            return [
+                fields
+                for fields in self._image.list_structs(name, self._types)
+                if start.items() <= {(name, field.offset) for name, field in fields.items()}
+            ]
+
+        sessions = list_structs("donec", _SESSION_START)
+        is_known = len(sessions) == 1 and list_structs("leaseID", _OPTIONS_START)
+        return sessions[0]["donec"].offset if is_known else None
+
+    def _find_struct(self, *names: str) -> dict[str, Field]:
+        """Return the first struct with these fields. A rare first name keeps the search short."""
+        structs = self._image.list_structs(names[0], self._types)
+        return next(fields for fields in structs if fields.keys() >= set(names))
+
+    def find_relocation(self, memory: ProcessMemory) -> int:
+        """Return what a process adds to the linker's addresses: 0, except in a PIE or a library."""
+        pointer = self._image.find_address(self._header_pointer)
+        header = self._image.find_address(self._table.offset)
+        for origin in memory.list_file_origins():
+            relocation = origin + self._header_pointer - pointer
+            if memory.read_word(pointer + relocation) == header + relocation:
+                return relocation
+        raise ProcessReadError("its memory does not match its binary")
+
+    def _describe_call(self, return_address: int) -> Call | None:
+        """Return the code that made a call; None if the address is not in this binary's Go code."""
+        table, address = self._table, return_address - 1 - self._text
+        try:
+            function = table.find_function(address)
+            calls = list(table.list_calls(function, address, self._function_data))
+            frame_bytes = table.read_frame_bytes(function, address)
+        except DAMAGE_ERRORS:
+            return None
+        name = table.read_name(function.name)
+        return Call(
+            name,
+            frame_bytes,
+            max(0, function.argument_bytes),  # assembly functions may not say
+            tuple(frame for frame, kind in calls if kind != self._wrapper_kind),
+            is_plumbing=bool(_PLUMBING.search(name)),
+            is_application=self._is_application(name),
+        )
+
+    def _find_pointers(self, return_address: int) -> FramePointers:
+        address = return_address - 1 - self._text
+        try:
+            function = self._table.find_function(address)
+            return self._table.read_pointers(function, address, self._function_data)
+        except DAMAGE_ERRORS:
+            return FramePointers((), ())
+
+    def _is_application(self, function: str) -> bool:
+        # The standard library's paths have no domain, but neither has a module named `orders`.
+        root, slash, _ = function.partition("/")
+        root = root if slash else root.partition(".")[0]
+        return ("." in root or root in self._own_roots) and not _PLUMBING.search(function)
+
+    def select_own_frames(self, calls: Sequence[Call]) -> tuple[Frame, ...]:
+        """Return the calls in the program's own source, or else those in its dependencies."""
+        frames = [
+            frame for call in calls for frame in call.frames if self._is_application(frame.function)
+        ]
+        return tuple([f for f in frames if not _DEPENDENCY.search(f.directory)] or frames)
