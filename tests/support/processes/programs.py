@@ -18,10 +18,8 @@ def library():
     return build("holder", flags=(*STRIPPED, "-buildmode=c-shared", "-tags=library"))
 
 
-def sessions(toolchain=None):
-    """The program that keeps and drops sessions. Another Go than that in PATH gets client 3.5.1."""
-    if toolchain:
-        return build("sessions", toolchain=toolchain, flags=("-modfile=older.mod",))
+def sessions():
+    """The program that keeps and drops sessions, and holds locks in many ways."""
     return build("sessions")
 
 
