@@ -30,12 +30,14 @@ from lockdoctor.core.write_policy.write import find_obstacle
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
 from lockdoctor.output.messages.clients import shorten_name
+from lockdoctor.output.messages.groups import group_locks
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     describe_source_gaps,
     is_source_gap,
 )
 from lockdoctor.output.messages.run_notes import describe_reuse
+from lockdoctor.output.messages.situations import Situation
 from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import RemediationContext, read_keys, read_lease
 from lockdoctor.remediation.cycles import CycleFinder
@@ -73,7 +75,9 @@ async def plan_revocation(
     Raises:
         NotFoundError: A named lease does not exist, and its ID looks mistyped or incomplete.
     """
-    selected = select_candidates(report, selection)
+    groups = group_locks(report) if selection.may_ask else []
+    groups.sort(key=lambda group: group.situation is Situation.RAN)  # last, whatever its severity
+    selected = select_candidates(report, selection, [group.locks for group in groups])
     alarms = report.cluster.alarms or ()
     version = parse_version(report.cluster.version)
     targets: list[Target] = []

@@ -41,7 +41,7 @@ SUSPECT = VerdictKind.SUSPECTED_LEAK
 
 
 def select(report: Report, **flags: Any):
-    return select_candidates(report, Selection(**flags))
+    return select_candidates(report, Selection(**flags), [report.flagged_locks])
 
 
 def list_keys(report: Report, **flags: Any) -> list[bytes]:
