@@ -116,7 +116,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     session_state: SessionState = SessionState.NOT_KNOWN
     """What Go's collector says of the Session of a mutex's holder, or of a keyless lease."""
     may_reuse_lease: bool = False
-    """The holder's program still has the lease's ID, or has dropped only the Mutex."""
+    """The lease served another key, or its program has its ID, or dropped only the Mutex."""
 
     # What the key is
     may_be_data: bool = False

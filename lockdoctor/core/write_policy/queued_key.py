@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
-from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
@@ -188,9 +188,10 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         return verdict.confidence is Confidence.PROVEN and not is_off_ring
 
     def _may_reuse_lease(self) -> bool:
-        state = self.report.holder_state or HolderState()
-        is_id_kept = self.report.session_state is SessionState.ID_KEPT
-        return is_id_kept or state.fact is HolderFact.MUTEX_DROPPED
+        report, state = self.report, self.report.holder_state
+        if report.is_session_reused or report.session_state is SessionState.ID_KEPT:
+            return True
+        return state is not None and state.fact is HolderFact.MUTEX_DROPPED
 
     def _may_be_over_limit(self) -> bool:
         """Return False if the hold has no limit, or is known to have begun within it."""

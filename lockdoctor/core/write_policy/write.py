@@ -61,7 +61,7 @@ class Case(NamedTuple):
 
     @property
     def may_reuse_lease(self) -> bool:
-        """Whether memory shows that the program may use the lease again. Scripts ignore that."""
+        """Whether --local shows that the program may use the lease again. Scripts ignore that."""
         return self.request.caller is Caller.PROMPT and self.selected[0].may_reuse_lease
 
     @property
@@ -184,13 +184,13 @@ def any_other_named_lease(case: Case) -> bool:
 
 def dropped_session(case: Case) -> bool:
     """
-    `--local` or `--pid` shows that a mutex's Session is dropped, and its lease has no other key.
+    `--local` or `--pid` shows that a mutex's Session is dropped, and its lease shows no other key.
 
     No code can lock on that session again, so this needs no history. But a leader that was elected
-    with a mutex drops its Session too.
+    with a mutex drops its Session too, and an ID that is kept as text can still be used.
     """
     is_dropped = case.selected[0].session_state is SessionState.DROPPED
-    return is_dropped and case.lease.key_count == 1 and not leader(case)
+    return is_dropped and case.lease.key_count == 1 and not (leader(case) or case.may_reuse_lease)
 
 
 def own_lease(case: Case) -> bool:

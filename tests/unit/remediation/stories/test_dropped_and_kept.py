@@ -132,6 +132,26 @@ def test_dropped_lease_with_another_key_loses_only_the_lock(incident, host):
     assert keys_of(incident) == {"/services/web-1"}
 
 
+@pytest.mark.parametrize(
+    ("scan", "target"),
+    [("", "-p /l/"), ("scan /l/ --local", "-p /l/"), ("scan /l/ --local", "/l/job")],
+)
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_dropped_lease_that_takes_other_locks_loses_only_the_key(
+    incident, host, scan, target, is_reused
+):
+    lease, other = hold(incident, host, DROPPED), incident.cluster.session(15)
+    job = partial(incident.job, "/l/short", lease if is_reused else other)
+    for second in range(2, 60, 2):
+        incident.cluster.at(incident.cluster.now + second, job)
+    if scan:
+        incident.run(scan)
+
+    incident.run(f"revoke {target} --local", "/l/job\n")
+
+    assert (keys_of(incident), lease in incident.cluster.lease_ids) == (set(), is_reused)
+
+
 def test_dropped_mutex_that_is_named_like_a_leader_still_asks_which_write(incident, host):
     hold(incident, host, DROPPED, "/l/leader")
     compact(incident)
