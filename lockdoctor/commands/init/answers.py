@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.options import InitFlags
+from lockdoctor.commands.init.patterns import list_named_locks
 from lockdoctor.core.formatting import brief_name
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.hand_made import is_named_like_lock, possible_queue_of
@@ -41,6 +42,13 @@ def apply_warning(family: Family, limits: Limits) -> Family:
     if is_skipped and family.scope is Scope.NAME and not may_wait(family):
         limits = Limits(kind=Kind.LOCK) | limits
     return replace(family, table=limits, reason="A lock has leaked here before.", has_leaked=True)
+
+
+def list_tables_by_name(answer: Family) -> list[Family]:
+    """Return an answer as a table for each lock that it is about."""
+    named = list_named_locks(answer, is_one_hold=answer.may_widen)
+    apply = apply_warning if answer.has_leaked else apply_answer
+    return [table for one in named if (table := apply(one, answer.table)).table]
 
 
 def may_wait(family: Family) -> bool:

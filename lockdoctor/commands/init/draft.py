@@ -2,10 +2,12 @@
 
 import math
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from lockdoctor.commands.init.answers import apply_warning, list_tables_by_name
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.family import Family, can_be_pattern
 from lockdoctor.commands.init.patterns import (
@@ -16,15 +18,26 @@ from lockdoctor.commands.init.patterns import (
     list_patterns,
     narrow,
     select_matches,
+    select_subjects,
 )
+from lockdoctor.commands.init.proposals import suggest_warning_s
 from lockdoctor.commands.init.survey import Survey
 from lockdoctor.config.tables import merge_tables
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
-from lockdoctor.core.locks.policy import DEFAULT_SUSPECT_AFTER_S, Policy, Scope
+from lockdoctor.core.locks.policy import DEFAULT_SUSPECT_AFTER_S, Limits, Policy, Scope
 from lockdoctor.errors import FileRefusedError
+
+
+class Choice(NamedTuple):
+    """An answer with its tables: one with a pattern, or one for each of some names."""
+
+    answer: Family
+    tables: list[Family]
+    objection: str | None = None
+    """Why the answer cannot be saved as it was typed. `tables` then has what can be saved."""
 
 
 class Draft(Struct):
@@ -54,7 +67,67 @@ class Draft(Struct):
             merged[new.scope, new.subject] = replace(new, table=earlier.table | new.table)
         return list(merged.values())
 
-    def list_offers(self, answer: Family, by_name: Sequence[Family]) -> tuple[Family, list[Family]]:
+    def choose_tables(self, answer: Family, subjects: Sequence[bytes] = ()) -> Choice:
+        """Return an answer's tables for the typed names or pattern, or else the default ones."""
+        by_name = list_tables_by_name(answer)
+        if not (by_name or answer.table):  # a leak that keeps the settings that it has
+            return Choice(answer, [])
+        if error := self.find_error([answer]):
+            return Choice(answer, [], error)
+        if named := [one for one in by_name if one.subject in subjects]:
+            return Choice(answer, named)
+        with_kind, offers = self._list_offers(answer, by_name)
+        if not subjects:
+            allowed = [offer for offer in offers if not self.find_objection(offer)]
+            pattern = self._pick_default_pattern(with_kind, by_name, allowed)
+            return Choice(answer, [pattern] if pattern else by_name)
+        offered = (offer for offer in offers if offer.subject == subjects[0])
+        pattern = next(offered, None) or self.widen(with_kind, subjects[0])
+        objection = self.find_objection(pattern)
+        return Choice(answer, by_name if objection else [pattern], objection)
+
+    def choose_warning(
+        self, leak: Family, after_s: float | None, subjects: Sequence[bytes]
+    ) -> Choice | None:
+        """
+        Return a leak's tables; None if the pattern of another answer covers it.
+
+        Args:
+            after_s: The typed time, if any.
+            subjects: The names and patterns that were typed for all leaks.
+        """
+        own = select_subjects(leak, subjects)
+        if any(table.covers(leak) and (table.subject in own or not own) for table in self.tables):
+            return None
+        # Another leak's pattern may have given it a setting that the file does not have yet.
+        settings = self.build_policy(self.tables).settings_for(min(leak.names)).limits
+        if "suspect_after_s" not in settings:
+            after_s = after_s or suggest_warning_s(leak.holds)
+        # Beside a limit, a leak lacks at most a kind.
+        limits = Limits(suspect_after_s=after_s) if after_s and not leak.limit_s else Limits()
+        return self.choose_tables(apply_warning(replace(leak, settings=settings), limits), own)
+
+    def preview_warnings(
+        self, leaks: Iterable[Family], after_s: float | None = None, subjects: Sequence[bytes] = ()
+    ) -> list[Choice]:
+        """Return what `choose_warning` gives each leak in turn, without changing the draft."""
+        trial, choices = replace(self), []
+        for leak in leaks:
+            if choice := trial.choose_warning(leak, after_s, subjects):
+                choices.append(choice)
+                trial.tables = [*trial.tables, *choice.tables]
+        return choices
+
+    def list_subjects(self, answer: Family) -> list[bytes]:
+        """Return the names and the safe patterns that an answer could get, narrowest first."""
+        by_name = list_tables_by_name(answer)
+        _, offers = self._list_offers(answer, by_name)
+        allowed = (offer for offer in offers if not self.find_objection(offer))
+        return list(dict.fromkeys(table.subject for table in (*by_name[:1], *allowed)))
+
+    def _list_offers(
+        self, answer: Family, by_name: Sequence[Family]
+    ) -> tuple[Family, list[Family]]:
         """Return an answer with any kind that its lock needs, and its patterns, safe or not."""
         is_limit = "max_hold_s" in answer.table
         offers = [answer] if answer.scope is Scope.PATTERN else []
@@ -70,7 +143,7 @@ class Draft(Struct):
             offers += (self.widen(answer, pattern) for pattern in patterns)
         return answer, offers
 
-    def pick_default_pattern(
+    def _pick_default_pattern(
         self, answer: Family, by_name: Sequence[Family], allowed: Sequence[Family]
     ) -> Family | None:
         """Return the pattern that Enter chooses for the answer about a lock; None for its name."""
@@ -91,10 +164,13 @@ class Draft(Struct):
         if job.ended_beside_suspect and not job.suggested_s:
             return True
         policy = self.build_policy(self.tables)
+        held = (lock for family in self.survey.families for lock in family.held)
+        suspects = {lock.lock.name for lock in held if lock.leak and lock is not job.suspect}
+        leaks = suspects.union(self.survey.freed, self.called_leaks)
         for name in filter(compile_name_pattern(job.subject).fullmatch, self.survey.seen):
             after_s = policy.thresholds_for(name).suspect_after_s
             has_warning = after_s not in {DEFAULT_SUSPECT_AFTER_S, math.inf}
-            if has_warning or name in self.survey.freed or name in self.called_leaks:
+            if has_warning or name in leaks:
                 return True
         return False
 
@@ -133,10 +209,13 @@ class Draft(Struct):
         is_beside_leak = wider.has_leaked and wider.subject == build_sibling_pattern(own)
         has_other_locks = is_beside_leak or bool(neighbors & self.survey.used_as_locks)
         skipped = self.left_to_warn.intersection(wider.also_matches)
+        leaked = self.called_leaks.intersection(wider.also_matches)
         if wider.is_widened and not wider.new_table.start.strip(b"/"):
             why = "checks would have to read every key"
         elif skipped and not wider.new_table.only_warns:
             why = f"it matches {brief_name(min(skipped))}, which you skipped"
+        elif leaked and "max_hold_s" in wider.table:
+            why = f"it matches {brief_name(min(leaked))}, which has leaked"
         elif table := find_overridden_table(wider, policy):
             other = brief_name(table.prefix) if table.prefix else "all keys"
             why = f"it would override the settings for {other}"
@@ -146,7 +225,7 @@ class Draft(Struct):
             why = "it conflicts with another table"
         else:
             return None
-        return f"The pattern {brief_name(wider.subject)} is not offered: {why}."
+        return f"The pattern {brief_name(wider.subject)} cannot be used: {why}."
 
     def find_error(self, tables: Sequence[Family]) -> str | None:
         """Return why the file cannot take these tables, if it cannot."""

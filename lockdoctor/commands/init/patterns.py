@@ -103,6 +103,13 @@ def list_named_locks(family: Family, *, is_one_hold: bool) -> list[Family]:
     return in_doubt or [one for one in locks if one.freed] or locks
 
 
+def select_subjects(family: Family, subjects: Iterable[bytes]) -> list[bytes]:
+    """Return those of some typed names and patterns that match a lock in question."""
+    named = list_named_locks(family, is_one_hold=True) or [family]
+    names = [name for one in named for name in one.names]
+    return [one for one in subjects if any(map(compile_name_pattern(one).fullmatch, names))]
+
+
 def narrow(family: Family, names: set[bytes]) -> Family:
     """Return a family with only some of its locks."""
     held = tuple(lock for lock in family.held if lock.lock.name in names)

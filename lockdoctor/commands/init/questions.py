@@ -2,30 +2,36 @@
 
 import enum
 import math
-from collections.abc import Callable, Sequence
+import shlex
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.answers import MAY_BE_WAITER, apply_answer, apply_warning, may_wait
-from lockdoctor.commands.init.draft import Draft
+from lockdoctor.commands.init.answers import (
+    MAY_BE_WAITER,
+    apply_answer,
+    list_tables_by_name,
+    may_wait,
+)
+from lockdoctor.commands.init.draft import Choice, Draft
 from lockdoctor.commands.init.facts import list_facts
 from lockdoctor.commands.init.family import Family, ReasonToAsk
 from lockdoctor.commands.init.login import Logins
 from lockdoctor.commands.init.matches import Match, describe_matches, find_matches, list_matches
-from lockdoctor.commands.init.patterns import list_named_locks, narrow
-from lockdoctor.commands.init.proposals import suggest_warning_s
+from lockdoctor.commands.init.patterns import list_named_locks, narrow, select_subjects
 from lockdoctor.commands.init.screen import Dialog
+from lockdoctor.commands.init.toml_text import format_settings
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 from lockdoctor.errors import ClusterError
 from lockdoctor.remediation.cautions import format_names
 
-MAX_CHOICES = 4
+MAX_ALTERNATIVES = 3
 
 KIND_NEEDS_ANSWER = (
     "Enter does not answer this. A yes widens what scripts can delete, and without it the next leak"
@@ -54,6 +60,14 @@ _SPELLINGS = {
 _KINDS = {Answer.LEADER: Kind.ELECTION, Answer.NOT_A_LOCK: Kind.REGISTRATION}
 
 
+class Reply(NamedTuple):
+    """What was typed at a question about a time, such as `5m /bins/*`. Enter leaves both empty."""
+
+    time_s: float | None = None
+    subjects: Sequence[bytes] = ()
+    """The names or patterns that get the time, in place of the default ones."""
+
+
 class Interview(Struct):
     """The questions of one run. Each answer goes into the draft."""
 
@@ -63,6 +77,8 @@ class Interview(Struct):
     """Reads the locks under a prefix, as a policy would classify them."""
     applied: list[tuple[Family, Family]] = field(default_factory=list)
     """Each chosen table with its answer, in case a later answer rules out its pattern."""
+    leaks: list[Family] = field(default_factory=list)
+    """The leaks that wait for the one question about their warnings."""
 
     def ask_for_tables(self) -> list[Family]:
         """Ask about each doubt, and return the families with a table: proposed, then answered."""
@@ -71,6 +87,9 @@ class Interview(Struct):
         for family in sorted(self.draft.survey.families, key=lambda family: not family.held):
             if family.doubt:
                 self._ask(family)
+        while self.leaks and not self.dialog.has_ended:
+            leaks, self.leaks = self.leaks, []
+            self._ask_warnings(leaks)
         return self.draft.merge()
 
     def _ask(self, family: Family) -> None:
@@ -81,13 +100,11 @@ class Interview(Struct):
         is_freed = family.doubt is ReasonToAsk.FORCE_RELEASED
         if self.dialog.has_ended or is_limited or (covers and is_freed):
             return
-        self.dialog.say("", " ".join(list_facts(family)))
+        if not is_freed:  # otherwise, its facts come with the question about the warnings
+            self.dialog.say("", " ".join(list_facts(family)))
         if cover := next((table for table in covers if not table.new_table.only_warns), None):
             self.dialog.say(f"If you skip it, the pattern {brief_name(cover.subject)} is dropped.")
-        while (answer := self._ask_about(family)) and (error := self.draft.find_error([answer])):
-            self.dialog.say(error)
-        if answer:
-            self._apply(answer)
+        if self._follow(family, Answer.LEAK if is_freed else _ask_kind(self.dialog, family)):
             return
         self._skip(family)
         # The skipped hold may be a job, and the one that ended beside it a leak.
@@ -100,28 +117,84 @@ class Interview(Struct):
             rest = narrow(family, {lock.name for lock in family.freed})
             self._ask(replace(rest, doubt=ReasonToAsk.FORCE_RELEASED, held=()))
 
-    def _ask_about(self, family: Family) -> Family | None:
-        """Return the family with the table that the person asks for; None to skip it."""
-        is_freed = family.doubt is ReasonToAsk.FORCE_RELEASED
-        choice = Answer.LEAK if is_freed else _ask_kind(self.dialog, family)
-        if choice in _KINDS:
-            return apply_answer(family, Limits(kind=_KINDS[choice]))
-        if choice is Answer.SKIP:
-            return None
-        if choice is Answer.LEAK and family.doubt is ReasonToAsk.DEADLOCK:
-            return None  # a deadlock is reported without any setting
+    def _follow(self, family: Family, answer: Answer) -> bool:
+        """Act on what a person says that a family is. Return False if it gets no setting."""
+        if answer in _KINDS:
+            declared = apply_answer(family, Limits(kind=_KINDS[answer]))
+            choice = self.draft.choose_tables(declared)
+            if choice.objection:
+                self.dialog.say(choice.objection)
+                return self._follow(family, _ask_kind(self.dialog, family))
+            self._apply(choice)
+            return True
+        if answer is Answer.SKIP:
+            return False
+        if answer is Answer.LEAK and family.doubt is ReasonToAsk.DEADLOCK:
+            return False  # a deadlock is reported without any setting
         if may_wait(family) and not is_named_like_lock(family.subject):
-            self.dialog.say(MAY_BE_WAITER)
-            return None
-        if choice is Answer.JOB:
-            return _ask_limit(self.dialog, family)
+            self.dialog.say(f"{brief_name(family.subject)} gets no setting. {MAY_BE_WAITER}")
+            return False
+        if answer is Answer.JOB:
+            return self._ask_limit(family)
         if family.limit_s is not None and not family.undeclared:
-            return None  # a warning does nothing beside a limit
+            return False  # a warning does nothing beside a limit
         self.draft.called_leaks |= family.names
         self._drop_patterns(family, lambda table: "max_hold_s" in table.table)
-        # An earlier answer's pattern may have given it a setting that the file does not have yet.
-        settings = self.draft.build_policy(self.draft.tables).settings_for(min(family.names))
-        return _ask_warning(self.dialog, replace(family, settings=settings.limits))
+        self.leaks.append(family)
+        self._ask_about_rest(family, list_named_locks(family, is_one_hold=True))
+        return True
+
+    def _ask_limit(self, family: Family) -> bool:
+        """Ask for a job's limit and its locks at once. Return False if the person gives none."""
+        # The patterns are shown before the limit is known, so a typed one is checked again.
+        job = apply_answer(family, Limits(max_hold_s=family.suggested_s or 1.0))
+        default = [table.subject for table in self.draft.choose_tables(job).tables]
+        suggested_s = family.suggested_s if default else None
+        if suggested_s:
+            self.dialog.say(family.reason)
+        else:
+            self.dialog.explain(
+                "Type a limit above the longest healthy hold that you expect, such as 90m."
+            )
+        if others := [one for one in self.draft.list_subjects(job) if one not in default]:
+            examples = " or ".join(map(brief_name, others[:MAX_ALTERNATIVES]))
+            self.dialog.say(f"To choose which locks get it, add {examples} after the time.")
+        names = format_names(list(map(brief_name, default))) if default else "it"
+        shown = format_duration(suggested_s) if suggested_s else "skip"
+        prompt = f"Report {names} as leaked after how long? [{shown}] "
+        while reply := _read_reply(self.dialog, prompt, [family]):
+            if not (limit_s := reply.time_s or suggested_s):
+                if not reply.subjects:
+                    break
+                self.dialog.say("Type the time too, such as 90m.")
+                continue
+            job = apply_answer(family, Limits(max_hold_s=limit_s))
+            choice = self.draft.choose_tables(job, reply.subjects or default)
+            if len(choice.tables) >= max(1, len(reply.subjects)) and not choice.objection:
+                self._apply(choice)
+                return True
+            self.dialog.say(choice.objection or "Add one pattern, or only names, after the time.")
+        return False
+
+    def _ask_warnings(self, leaks: Sequence[Family]) -> None:
+        """Show the warning that each leak would get, and ask once for all of them."""
+        freed = (leak for leak in leaks if leak.doubt is ReasonToAsk.FORCE_RELEASED)
+        self.dialog.say("", *(" ".join(list_facts(leak)) for leak in freed))
+        rows, shown = _describe_warnings(self.draft.preview_warnings(leaks))
+        self.dialog.say("For the next leak, Enter sets:", *rows)
+        self.dialog.say("Or type a time, your own names or patterns, or both. To skip, type s.")
+        prompt = f"Warn about the next one after how long? [{shown}] "
+        while (reply := _read_reply(self.dialog, prompt, leaks)) and any(reply):
+            choices = self.draft.preview_warnings(leaks, *reply)
+            if not (objections := [choice.objection for choice in choices if choice.objection]):
+                break
+            self.dialog.say(*objections)
+        for leak in leaks:
+            if reply is None:
+                self._skip(leak)
+            # It is chosen again, because the person may decline a pattern that would cover it.
+            elif choice := self.draft.choose_warning(leak, *reply):
+                self._apply(choice)
 
     def _skip(self, family: Family) -> None:
         """Leave a family without a table, and keep limits and kinds of other locks away from it."""
@@ -129,96 +202,46 @@ class Interview(Struct):
         self._drop_patterns(family, lambda table: not table.new_table.only_warns)
 
     def _drop_patterns(self, family: Family, is_unfit: Callable[[Family], bool]) -> None:
-        """Let the person choose again for each unfit pattern that matches a family."""
+        """Replace each unfit pattern that matches a family by the names that it was chosen for."""
         for table, answer in self.applied.copy():
             is_match = not family.names.isdisjoint(table.also_matches)
             if is_match and table in self.draft.tables and is_unfit(table):
                 self.draft.drop(table)
                 self.dialog.say("", f"Dropped the pattern {brief_name(table.subject)}.")
-                self._apply(answer)
+                self._apply(Choice(answer, list_tables_by_name(answer)))
 
-    def _apply(self, answer: Family) -> None:
-        """Add the tables for an answer, and ask about the family's other locks."""
-        is_one_hold = answer.has_leaked or "max_hold_s" in answer.table
-        named = list_named_locks(answer, is_one_hold=is_one_hold)
-        apply = apply_warning if answer.has_leaked else apply_answer
-        by_name = [apply(one, answer.table) for one in named]
-        by_name = [one for one in by_name if one.table]
-        chosen: list[Family] = []
-        if by_name or answer.table:  # otherwise, the leak keeps the settings that it has
-            if not (chosen := self._choose_locks(answer, by_name)):
-                self._skip(answer)
-                return
-            self.applied.append((chosen[0], answer))
-            self.draft.add(chosen)
+    def _apply(self, choice: Choice) -> None:
+        """Add an answer's tables, or those by name if the person declines its pattern."""
+        answer, chosen, _ = choice
+        by_name = list_tables_by_name(answer)
+        if not (by_name or answer.table):  # the leak keeps the settings that it has
+            return
+        is_pattern = bool(chosen) and chosen[0].scope is Scope.PATTERN
+        if is_pattern and not self._review(chosen[0], by_name):
+            chosen, is_pattern = by_name, False
+        if not (is_pattern or (chosen and self._confirm_names(chosen))):
+            self._skip(answer)
+            return
+        self.applied.append((chosen[0], answer))
+        self.draft.add(chosen)
+        if not answer.has_leaked:
+            self._ask_about_rest(answer, chosen)
+
+    def _ask_about_rest(self, family: Family, answered: Iterable[Family]) -> None:
+        """Ask about the locks of a family that an answer has left open."""
         # A limit for the job /tracks/1 alone leaves the question about the freed /tracks/2 open.
         # A warning for /tracks/* leaves that about the job open.
-        answered = named if answer.has_leaked else chosen
-        rest = narrow(answer, set(answer.names).difference(*(one.names for one in answered)))
+        rest = narrow(family, set(family.names).difference(*(one.names for one in answered)))
         doubt = rest.doubt
         if not rest.suspect:  # the reason for the first question may have been its current hold
             doubt = ReasonToAsk.FORCE_RELEASED if rest.freed else ReasonToAsk.LONG_HOLDS
         if rest.suspect or rest.freed or rest.long_holds:
-            self._ask(
-                replace(rest, doubt=doubt, also_matches=answer.also_matches, has_leaked=False)
-            )
+            self._ask(replace(rest, doubt=doubt, also_matches=family.also_matches))
 
-    def _choose_locks(self, answer: Family, by_name: list[Family]) -> list[Family]:
-        """Return an answer as tables by name, or with the pattern that the person chooses."""
-        is_limit = "max_hold_s" in answer.table
-        may_widen = answer.may_widen
-        answer, offers = self.draft.list_offers(answer, by_name)
-        objections = [self.draft.find_objection(offer) for offer in offers]
-        if any(objections) and not answer.has_own_table:
-            self.dialog.say(next(filter(None, objections)))
-        allowed = [offer for offer, why in zip(offers, objections, strict=True) if not why]
-        pattern = self.draft.pick_default_pattern(answer, by_name, allowed)
-        default = [pattern] if pattern else by_name
-        choices = list(filter(None, (by_name, *([offer] for offer in allowed))))[:MAX_CHOICES]
-        if default and default not in choices:
-            choices[-1] = default
-        # Most jobs have one name, so their patterns are listed only on request.
-        if is_limit and choices[1:] and default is by_name and len(by_name) == 1:
-            may_widen = not self.dialog.confirm("For this lock only?", default=True)
-        while not self.dialog.has_ended:
-            asks = may_widen and any(choice != default for choice in choices)
-            chosen = self._ask_which(answer, choices, default) if asks else default
-            if not chosen or self._confirm(chosen, by_name):
-                return chosen
-            if chosen[0].scope is Scope.NAME:
-                return []
-            default = by_name  # or Enter would choose the declined pattern again
-        return []
-
-    def _ask_which(
-        self, answer: Family, choices: list[list[Family]], default: list[Family]
-    ) -> list[Family]:
-        numbered = {str(number): choice for number, choice in enumerate(choices, 1)}
-        self.dialog.say("For which locks?")
-        for number, (first, *more) in numbered.items():
-            others = f" and {len(more):,} more, by name" if more else ""
-            self.dialog.say(f"  {number}  {brief_name(first.subject)}{others}")
-        shown = choices.index(default) + 1 if default else "skip"
-        prompt = f"A number, or your own pattern [{shown}]: "
-        while (typed := self.dialog.read(prompt)) and typed not in numbered:
-            own = self.draft.widen(answer, safe(typed).encode())
-            if named := [one for one in choices[0] if one.subject == own.subject]:
-                return named
-            if WILDCARD not in own.subject or not any(own.names & one.names for one in choices[0]):
-                name = brief_name(min(choices[0][0].names))
-                self.dialog.say(f"The pattern must match {name}. A * does not match a slash.")
-            elif objection := self.draft.find_objection(own):
-                self.dialog.say(objection)
-            else:
-                return [own]
-        return [] if self.dialog.has_ended else numbered.get(typed, default)
-
-    def _confirm(self, chosen: Sequence[Family], by_name: Sequence[Family]) -> bool:
-        """Show what the chosen tables let scripts do, and ask if the answer did not imply that."""
+    def _confirm_names(self, chosen: Sequence[Family]) -> bool:
+        """Show what tables by name let scripts do, and ask if the answer did not imply that."""
         first = chosen[0]
-        if first.scope is Scope.PATTERN:
-            return first.new_table.only_warns or self._review(first, by_name)
-        if "max_hold_s" in first.table and chosen[1:]:
+        if "max_hold_s" in first.table and len(chosen) > 1:
             named = [Match(one.subject, one.held_s, is_held=bool(one.held)) for one in chosen]
             self.dialog.say("", "These get the limit:", *list_matches(first, named))
         # Enter alone can lead here, and with --write no later question would show the kind.
@@ -234,6 +257,8 @@ class Interview(Struct):
 
     def _review(self, wider: Family, asked: Sequence[Family]) -> bool:
         """List what else a pattern affects. Ask if it declares locks, or may limit a long job."""
+        if wider.new_table.only_warns:
+            return True
         pattern, declares_locks = brief_name(wider.subject), wider.table.get("kind") is Kind.LOCK
         say, policy = self.dialog.say, self.draft.build_policy(self.draft.list_other_tables(wider))
         # This run may have read only one lock, and the history lacks a registration that is new.
@@ -295,49 +320,62 @@ def _ask_kind(dialog: Dialog, family: Family) -> Answer:
             return answer
 
 
-def _ask_limit(dialog: Dialog, family: Family) -> Family | None:
-    """Return a job with its limit; None if the person gives none after all."""
-    if family.suggested_s:
-        dialog.say(family.reason)
-    else:
-        dialog.explain("Type a limit above the longest healthy hold that you expect, such as 90m.")
-    default = format_duration(family.suggested_s) if family.suggested_s else "skip"
-    typed = _ask_duration(dialog, "Report it as leaked after how long?", default)
-    if typed is None or not (typed or family.suggested_s):
-        return None
-    return apply_answer(family, Limits(max_hold_s=parse_duration(typed or default)))
+def _describe_warnings(choices: Iterable[Choice]) -> tuple[list[str], str]:
+    """Return a row for each table that the leaks would get, and the time that Enter accepts."""
+    rows: dict[str, str] = {}
+    times = set()
+    for answer, tables, objection in choices:
+        for table in tables:
+            rows[brief_name(table.subject)] = ", ".join(format_settings(table.table))
+        if not tables:
+            rows[brief_name(answer.subject)] = objection or "no change"
+        times.add(_format_warning_time(answer))
+    width = max(map(len, rows), default=0)
+    lines = [f"  {subject:{width}}  {settings}" for subject, settings in sorted(rows.items())]
+    return lines, times.pop() if len(times) == 1 else "as listed"
 
 
-def _ask_warning(dialog: Dialog, family: Family) -> Family | None:
-    """Return a leak with its warning, or without one to keep its settings; None to skip it."""
-    if family.limit_s is not None:  # it lacks at most a kind
-        return apply_warning(family, Limits())
-    current_s = family.settings.get("suspect_after_s")
-    default_s = suggest_warning_s(family.holds) if current_s is None else current_s
-    default = format_duration(default_s) if math.isfinite(default_s) else "off"
-    shown = default if current_s is None else f"keep {default}"
-    typed = _ask_duration(dialog, "Warn about the next one after how long?", shown)
-    if typed is None:
-        return None
-    if not typed and current_s is not None:
-        return apply_warning(family, Limits())
-    return apply_warning(family, Limits(suspect_after_s=parse_duration(typed or default)))
+def _format_warning_time(leak: Family) -> str:
+    if after_s := leak.table.get("suspect_after_s"):
+        return format_duration(after_s)
+    current_s = leak.limit_s or leak.settings["suspect_after_s"]
+    return f"keep {format_duration(current_s) if math.isfinite(current_s) else 'off'}"
 
 
-def _ask_duration(dialog: Dialog, question: str, default: str) -> str | None:
-    """Return a valid duration as the file will have it, "" for Enter, or None to skip."""
-    while typed := dialog.read(f"{question} [{default}] "):
+def _read_reply(dialog: Dialog, prompt: str, families: Sequence[Family]) -> Reply | None:
+    """Ask for a time, names or patterns for some families, or both. Return None to skip them."""
+    while typed := dialog.read(prompt):
         if _SPELLINGS.get(typed.lower()) is Answer.SKIP:
             return None
         try:
-            seconds = parse_duration(typed)
+            return _parse_reply(typed, families)
         except ValueError as error:
-            dialog.say(f"{safe(str(error))}. To skip this lock, type s.")
-            continue
-        if seconds >= 1:
-            return format_duration(seconds)
-        dialog.say("The time must be at least 1s.")
-    return None if dialog.has_ended else ""
+            dialog.say(f"{safe(str(error))}. To skip, type s.")
+    return None if dialog.has_ended else Reply()
+
+
+def _parse_reply(typed: str, families: Sequence[Family]) -> Reply:
+    """
+    Split a line such as `2 hours /bins/*` into its time and its names or patterns.
+
+    Raises:
+        ValueError: The time is invalid, or a pattern matches none of the locks in question.
+    """
+    time_words, subjects = [], []
+    for word in map(safe, shlex.split(typed)):
+        if any(select_subjects(family, [word.encode()]) for family in families):
+            subjects.append(word.encode())
+        elif "*" in word or "/" in word:
+            named = list_named_locks(families[0], is_one_hold=True) or families
+            which = brief_name(min(named[0].names)) if len(families) == 1 else "a leaked lock"
+            raise ValueError(f"{word} does not match {which}. A * does not match a slash")
+        else:
+            time_words.append(word)
+    if not time_words:
+        return Reply(subjects=subjects)
+    if (time_s := parse_duration(" ".join(time_words))) < 1:
+        raise ValueError("The time must be at least 1s")
+    return Reply(parse_duration(format_duration(time_s)), subjects)  # as the file will have it
 
 
 def ask_about_login(dialog: Dialog, logins: Logins) -> bool:

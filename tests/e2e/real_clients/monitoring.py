@@ -157,9 +157,7 @@ class Story:
         if "assword" in prompt:
             return PASSWORD
         if "Warn about the next one" in prompt:
-            return f"{WARNING_S}s"
-        if "own pattern" in prompt:
-            return f"{self.client.prefix}*"
+            return f"{WARNING_S}s {self.client.prefix}*"
         if prompt.lower().endswith("[y/n] "):
             return "y"
         sibling = self.name_lock(SIBLING)

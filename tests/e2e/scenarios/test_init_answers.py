@@ -88,7 +88,7 @@ def test_long_holds_get_a_limit_only_from_an_answer(team, was_reported):
     assert team.limits("export").max_hold_s is None
     assert '# max_hold = "2h"' in team.file.read_text()
 
-    screen = team.init(typed="j\n\n\ny\n")
+    screen = team.init(typed="j\n\ny\n")
 
     assert team.limits("export").max_hold_s == 2 * HOUR_S
     assert screen.index("41m, 44m and 47m") < screen.index("revoke --yes") < screen.index("[y/n]")
@@ -163,7 +163,7 @@ def test_file_that_connects_elsewhere_gets_no_limit_without_an_answer(team):
 def test_answer_that_contradicts_a_table_is_refused_and_asked_again(team):
     team.file.write_text('[[lock]]\nname = "/answers/export"\nkind = "lock"\n')
     team.held("export", *JOBS_S, was_reported=True)
-    screen = team.init(typed="l\nj\n\n\ny\n")
+    screen = team.init(typed="l\nj\n\ny\n")
 
     assert "lockdoctor.toml line 1" in screen
     assert (team.limits("export").kind, team.limits("export").max_hold_s) == (Kind.LOCK, 2 * HOUR_S)
@@ -204,12 +204,12 @@ def test_question_names_a_lock_under_the_same_prefix_that_the_pattern_matches_to
 
 
 @pytest.mark.parametrize("lock", ["", "report/acme/"], ids=["by prefix", "by name"])
-@pytest.mark.parametrize(("answer", "limit_s"), [("n\n2", 2 * HOUR_S), ("", None)])
+@pytest.mark.parametrize(("answer", "limit_s"), [("/answers/report/*", 2 * HOUR_S), ("", None)])
 def test_answer_covers_the_other_tenants_only_if_chosen(team, lock, answer, limit_s):
     for tenant in ("acme", "globex"):
         team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
 
-    screen = team.init("--write", lock=lock, typed=f"j\n\n{answer}\n\n")
+    screen = team.init("--write", lock=lock, typed=f"j\n{answer}\n\n")
 
     assert ("/answers/report/globex, longest hold 47m+" in screen) is bool(answer)
     assert screen.count("[j]") == (1 if lock or answer else 2)
@@ -223,12 +223,12 @@ def test_answer_covers_the_other_tenants_only_if_chosen(team, lock, answer, limi
     ]
 
 
-def test_pattern_is_not_offered_if_it_overrides_another_table(team):
+def test_pattern_is_refused_if_it_overrides_another_table(team):
     team.file.write_text('[[prefix]]\nprefix = "/answers/report/yearly"\nmax_hold = "6h"\n')
     for tenant in ("acme", "globex"):
         team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
 
-    team.init("--write", typed="j\n\nn\n/answers/report/*\n\n")
+    team.init("--write", typed="j\n/answers/report/*\n\n\n")
 
     limits_s = [team.limits(f"report/{name}").max_hold_s for name in ("acme", "globex", "yearly")]
     assert limits_s == [2 * HOUR_S, None, 6 * HOUR_S]
@@ -238,13 +238,15 @@ def test_offer_marks_a_neighbor_that_the_limit_would_accuse(team):
     team.held("report/acme", *JOBS_S, was_reported=True)
     team.held("report/globex", 3 * HOUR_S, was_reported=True)
 
-    assert "3h+, which is over this limit" in team.init(lock="report/acme/", typed="j\n\nn\n2\n")
+    screen = team.init(lock="report/acme/", typed="j\n/answers/report/*\n")
+
+    assert "3h+, which is over this limit" in screen
 
 
 def test_enter_keeps_the_limit_of_a_job_from_its_neighbors(team):
     team.held("export", *JOBS_S, was_reported=True)
     team.held("reserve", 0.1)
 
-    team.init("--write", typed="j\n\n\n")
+    team.init("--write", typed="j\n\n")
 
     assert [team.limits(name).max_hold_s for name in ("export", "reserve")] == [2 * HOUR_S, None]

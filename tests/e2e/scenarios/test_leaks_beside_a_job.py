@@ -103,10 +103,10 @@ class Answers:
             self._lock = subjects[-1]
         if "/S]" in prompt:
             return {JOB: "j", LEADER: "l"}[self._lock]
-        if "how long" in prompt:
-            return JOB_LIMIT if self._lock == JOB else f"{WARN_AFTER_S}s"
-        if "own pattern" in prompt:
-            return "" if self._lock == JOB else re.search(r"(\d)  /tracks/\*/\*", screen)[1]
+        if "as leaked" in prompt:
+            return JOB_LIMIT
+        if "Warn about" in prompt:
+            return f"{WARN_AFTER_S}s /tracks/*/*"
         return "y"
 
 

@@ -111,7 +111,7 @@ def init(shell: Shell) -> None:
         patch.setattr(cron_line, "MAIL_PATH", "/nonexistent")
         patch.setattr(cron_line, "state_directory", lambda _: Path.cwd() / "state")
         shell.run("printed", "lockdoctor init /my-lock/ --endpoints 10.0.1.1:2379")
-        shell.run("asked", "lockdoctor init /my-lock/mail/", typed="j\n6h\n\ny\n")
+        shell.run("asked", "lockdoctor init /my-lock/mail/", typed="j\n6h\ny\n")
         shell.run("asked", "lockdoctor init /my-lock/mail/ --write")
     shell.add("asked", "--- lockdoctor.toml", Path("lockdoctor.toml").read_text(encoding="utf-8"))
     for name, page in shell.pages.items():

@@ -64,29 +64,23 @@ class InitAnswers:
         self._subject: Service | None = None
         self.limits: dict[str, int] = {}
         """The limit or the warning time that each lock was given, in seconds."""
-        self._is_warning = False
         self._names_unrecognized = UNRECOGNIZED in words
         if "--write" in words and "--max-hold" in words:
             limit = words[words.index("--max-hold") + 1]
             self.limits[words[1].rstrip("/")] = int(parse_duration(limit))
 
     def __call__(self, screen: str) -> str:
-        """Answer by the numbered choices, or by those in brackets at the end of the prompt."""
+        """Answer by the choices in brackets at the end of the prompt."""
         prompt = screen.splitlines()[-1]
-        if patterns := re.findall(r"^  (\d)  (\S*\*\S*)", screen, re.MULTILINE):
-            if self._is_warning:
-                return ""  # a warning harms no neighbor
-            fitting = (number for number, pattern in patterns if not self._reaches_others(pattern))
-            return next(fitting, "1")
         brackets = re.search(r"\[([^\[]+)\] $", prompt)
         assert brackets, f"The prompt has no choices:\n{screen}"
         choices = brackets[1].lower().split("/")
         question = screen.rpartition("\n\n")[2]
-        if "j" in choices or "force-released." in " ".join(question.split()):
-            self._subject = next(iter(find_named(question, self._services)), None)
-            self._is_warning = False
         if "j" in choices:
+            self._subject = next(iter(find_named(question, self._services)), None)
             return self._kind if self._kind in choices else ""
+        if "Warn about the next one" in prompt:
+            return self._accept_warnings(question, brackets[1])
         if pattern := re.search(r"Apply this to (\S+)\?", prompt):
             return "n" if self._reaches_others(pattern[1]) else "y"
         if prefix := re.search(
@@ -96,15 +90,26 @@ class InitAnswers:
             return "n" if self._reaches_others(f"{prefix[1]}*") else "y"
         if "y" in choices:
             return "y"
-        if self._subject is None or self._subject.is_leader:
-            return "s"  # no setting for a freed key that guards no job
-        self._is_warning = "Warn about the next one" in prompt
-        if self._is_warning:
-            self.limits[self._subject.lock] = int(parse_duration(brackets[1].removeprefix("keep ")))
-            return ""
+        assert self._subject, f"The question is about no known job:\n{screen}"
         limit_s = max(MIN_LIMIT_S, int(self._subject.job_s * 1.2))
         self.limits[self._subject.lock] = limit_s
+        default = re.search(r"Report (\S*\*\S*) as", prompt)
+        if default and self._reaches_others(default[1]):
+            (name,) = re.findall(r"get\sit,\sadd\s(\S+)", screen)  # the narrowest comes first
+            return f"{limit_s}s {name}"
         return f"{limit_s}s"
+
+    def _accept_warnings(self, question: str, default: str) -> str:
+        """Press Enter, since a warning harms no neighbor. Skip if no leak guards a job."""
+        rows = re.findall(r'^  (\S+)  +(?:.*suspect_after = "(\w+)"|.*)$', question, re.MULTILINE)
+        named = find_named(question, self._services)
+        leaks = [service for service in named if not service.is_leader]
+        for service in leaks:
+            times = (time for subject, time in rows if fnmatchcase(service.lock, subject))
+            time = next(filter(None, times), default.removeprefix("keep "))
+            self.limits[service.lock] = int(parse_duration(time))
+        self._subject = next(iter(leaks), None)
+        return "" if leaks else "s"
 
     @property
     def _kind(self) -> str:

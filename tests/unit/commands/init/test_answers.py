@@ -144,7 +144,7 @@ def test_flags_declare_a_plain_key(incident, key, flags, limits):
     ("typed", "limits"),
     [
         ("j\n90m\ny\n", {"kind": Kind.LOCK, **JOB}),
-        ("k\n\n1\ny\ny\n", {"kind": Kind.LOCK, "suspect_after_s": 120.0}),
+        ("k\n/app/export\ny\ny\n", {"kind": Kind.LOCK, "suspect_after_s": 120.0}),
         ("l\ny\n", LEADER),
         ("j\n90m\nn\n", None),
         ("s\n", None),
@@ -193,7 +193,7 @@ def deadlock(incident):
     ("typed", "written"),
     [
         ("l\nl\ny\n", {"/locks/a": LEADER, "/locks/b": LEADER}),
-        ("j\n90m\nn\n2\nj\n90m\nn\n2\ny\n", {"/locks/*": JOB}),
+        ("j\n90m /locks/*\n" * 2 + "y\n", {"/locks/*": JOB}),
         ("k\nk\n90m\ny\n", {}),
         ("j\n\n\ny\n", {}),
     ],
@@ -230,7 +230,7 @@ def test_lock_within_its_own_limit_is_not_asked_about_again(incident, limit, que
 
 @pytest.mark.parametrize("key", ["/lock/leader", "/supervisor/leader_lock"])
 @pytest.mark.parametrize(
-    ("typed", "limits"), [("l\ny\n", LEADER), ("j\n90m\n\ny\n", {"kind": Kind.LOCK, **JOB})]
+    ("typed", "limits"), [("l\ny\n", LEADER), ("j\n90m\ny\n", {"kind": Kind.LOCK, **JOB})]
 )
 def test_person_can_declare_a_key_that_is_named_like_a_leader(incident, key, typed, limits):
     put(incident, key)

@@ -132,10 +132,10 @@ def test_every_kind_of_freed_lock_is_asked_about_and_its_next_leak_is_mailed(inc
     for name in names:
         free(incident, name, "--kind lock")
 
-    screen = incident.run("init", "\n\n" * 4 + "y\ny\n")
+    screen = incident.run("init", "\ny\ny\n")
     leak_all()
 
-    assert (screen.count(QUESTION), "[j]" in screen, "not warn" in screen) == (4, False, False)
+    assert (screen.count(QUESTION), "[j]" in screen, "not warn" in screen) == (1, False, False)
     mails = run_cron(incident, check_of(screen))
     assert [name for name in names if f"{name} is suspect" in mails] == names
 
@@ -179,23 +179,23 @@ def test_reported_hold_that_was_freed_needs_only_the_question_about_a_warning(in
         incident.run("check /jobs/")
     free(incident, "/jobs/a")
 
-    assert "[j]" not in incident.run("init /jobs/", "5m\n\ny\n")
+    assert "[j]" not in incident.run("init /jobs/", "5m\ny\n")
     assert tables() == {"/jobs/*": WARNING}
 
 
 def test_family_gets_one_question(incident):
     leak_and_free(incident, "/orders/17", "/orders/18")
 
-    assert incident.run("init", "5m\n\ny\n").count(QUESTION) == 1
+    assert incident.run("init", "5m\ny\n").count(QUESTION) == 1
     assert tables() == {"/orders/*": WARNING}
 
 
 @pytest.mark.parametrize(
     ("answer", "subjects"),
     [
-        ("1\ny", ["jobs/17", "jobs/18"]),
-        ("\nn\n\ny", ["jobs/17", "jobs/18"]),
-        ("\nn\n\nn", []),
+        ("jobs/17 jobs/18\ny", ["jobs/17", "jobs/18"]),
+        ("\nn\ny", ["jobs/17", "jobs/18"]),
+        ("\nn\nn", []),
         ("\ny", ["jobs/*"]),
     ],
 )
@@ -204,7 +204,7 @@ def test_unrecognized_keys_of_one_family_become_locks_only_after_a_yes(incident,
         put(incident, name)
         free(incident, name, "--kind lock")
 
-    screen = incident.run("init", f"5m\n{answer}\ny\n")
+    screen = incident.run("init", f"5m {answer}\ny\n")
 
     assert (screen.count(QUESTION), tables()) == (1, dict.fromkeys(subjects, DECLARED))
     assert ("Checks skip such keys" in unwrapped(screen)) is answer.startswith("\n")
@@ -213,7 +213,7 @@ def test_unrecognized_keys_of_one_family_become_locks_only_after_a_yes(incident,
 def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
     leak_and_free(incident, "/orders/17")
 
-    screen = incident.run("init /orders/17/", "5m\n2\ny\n")
+    screen = incident.run("init /orders/17/", "5m\ny\n")
     incident.lock("/orders/18")
 
     assert "/orders/18 is suspect" in run_cron(incident, check_of(screen))
@@ -225,12 +225,12 @@ LIMITED = '[[prefix]]\nprefix = "rx/"\nmax_hold = "1h"\n'
 @pytest.mark.parametrize(
     ("config", "typed", "written"),
     [
-        ("", "5m\n1\ny\ny\n", {"rx/manifest": DECLARED}),
-        ("", "5m\n1\nn\ny\n", {}),
+        ("", "5m rx/manifest\ny\ny\n", {"rx/manifest": DECLARED}),
+        ("", "5m rx/manifest\nn\ny\n", {}),
         ("", "s\ny\n", {}),
-        ("", "5m\n1\ny\nn\n", {}),
-        (LIMITED, "1\ny\ny\n", {"rx/manifest": {"kind": Kind.LOCK}}),
-        (LIMITED, "1\nn\n", {}),
+        ("", "5m rx/manifest\ny\nn\n", {}),
+        (LIMITED, "rx/manifest\ny\ny\n", {"rx/manifest": {"kind": Kind.LOCK}}),
+        (LIMITED, "rx/manifest\nn\n", {}),
     ],
 )
 def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, typed, written):
@@ -241,9 +241,9 @@ def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, 
     screen = incident.run("init rx/manifest --kind lock", typed)
 
     assert (tables(), "Cron will not warn about rx/manifest" in screen) == (written, not written)
-    assert (QUESTION in screen) is (config != LIMITED)
+    assert ("suspect_after" in screen) is (config != LIMITED)
     assert "--kind" not in check_of(screen)
-    assert ("Not saved" in screen) is ("1\ny" not in typed)
+    assert ("Not saved" in screen) is ("manifest\ny" not in typed)
 
 
 def test_skip_warns_about_a_single_key_but_not_about_a_queue(incident):
@@ -251,7 +251,7 @@ def test_skip_warns_about_a_single_key_but_not_about_a_queue(incident):
     put(incident, "/my-lock/job")
     free(incident, "/my-lock/job", "--kind lock")
 
-    screen = incident.run("init", "s\ns\ny\n")
+    screen = incident.run("init", "s\ny\n")
 
     assert (tables(), re.findall(r"not warn about (\S+)", screen)) == ({}, ["/my-lock/job"])
 
@@ -261,7 +261,7 @@ def test_first_init_after_an_incident_prints_a_line_for_all_that_was_scanned(inc
     incident.run("scan /jobs/ --window 0")
     free(incident, "/jobs/a")
 
-    screen = incident.run("init /jobs/a/", "5m\n\ny\n")
+    screen = incident.run("init /jobs/a/", "5m\ny\n")
 
     assert (prefixes(), check_of(screen).split()[:2]) == ([], ["check", "/jobs/"])
 
@@ -274,7 +274,7 @@ SLASH = '[[prefix]]\nprefix = "/"\n'
     [
         (SLASH, "--kind lock --max-hold 5m --write", None, True),
         (SLASH, "", "j\n5m\ny\ny\n", True),
-        (SLASH, "", "j\n5m\n\ny\n", False),
+        (SLASH, "", "j\n5m\ny\n", False),
         (f'{SLASH}[[lock]]\nname = "rx/manifest"\nkind = "lock"\n', "--write", None, True),
         (SLASH, "--kind registration --write", None, False),
         (SLASH, "--write", None, False),
@@ -358,7 +358,7 @@ def test_prefix_that_the_role_cannot_read_is_not_added(incident):
     leak_and_free(incident, "/orders/17")
     incident.cluster.denied_prefixes.add(b"/orders/")
 
-    screen = incident.run("init /orders/17/", "5m\n2\ny\n")
+    screen = incident.run("init /orders/17/", "5m\ny\n")
 
     assert (prefixes(), tables()) == (["/other/"], {"/orders/*": WARNING})
     assert "Cron will not check /orders/:" in unwrapped(screen)
@@ -397,7 +397,7 @@ def test_lock_that_no_check_reads_gets_a_line_of_its_own(incident, config):
     incident.run("scan --all-keys --window 0")
     leak_and_free(incident, "/jobs/a")
 
-    screen = incident.run("init /jobs/a/", "5m\n1\ny\ny\n")
+    screen = incident.run("init /jobs/a/", "5m /jobs/a\ny\ny\n")
     incident.lock("/jobs/a")
 
     assert "No check in the history has read /jobs/a." in screen
@@ -410,7 +410,7 @@ def test_lock_that_no_check_reads_gets_a_line_of_its_own(incident, config):
 
 def test_bare_scan_still_finds_other_locks_after_the_init_for_a_freed_one(incident):
     leak_and_free(incident, "/jobs/export")
-    incident.run("init /jobs/export/", "5m\n\ny\n")
+    incident.run("init /jobs/export/", "5m\ny\n")
     incident.lock("/pay/settle")
 
     assert "/pay/settle" in incident.run("scan")
@@ -426,7 +426,7 @@ def test_freed_lock_is_offered_a_pattern_however_long_its_leak_lasted(incident):
     incident.cluster.clock.advance(CRON_S)
     free(incident, "/locks/roster/north")
 
-    incident.run("init /locks/roster/north", "5m\n2\ny\n")
+    incident.run("init /locks/roster/north", "5m\ny\n")
 
     assert tables() == {"/locks/roster/*": WARNING}
 
@@ -461,7 +461,7 @@ def test_login_of_a_run_after_a_revoke_gets_into_the_line_only_after_a_yes(
 
 
 @pytest.mark.parametrize(
-    ("flags", "typed", "added"), [("", "5m\n\ny\n", []), ("--max-hold 5m --write", None, ["/a/"])]
+    ("flags", "typed", "added"), [("", "5m\ny\n", []), ("--max-hold 5m --write", None, ["/a/"])]
 )
 def test_config_login_that_cannot_be_tested_is_still_the_one_for_cron(
     incident, flags, typed, added

@@ -65,7 +65,10 @@ def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list
     assert [family.table for family in tables] == limits
 
 
-@pytest.mark.parametrize(("typed", "limits"), [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}])])
+@pytest.mark.parametrize(
+    ("typed", "limits"),
+    [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}]), ("j\n/a\n2h\n", [{"max_hold_s": 7200}])],
+)
 def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Limits]) -> None:
     question = replace(QUESTION, suggested_s=None)
     tables = ask(typed, [question])
@@ -73,15 +76,17 @@ def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Lim
     assert [family.table for family in tables] == limits
 
 
-@pytest.mark.parametrize("first", ["k\ns\n", "s\n"], ids=["a leak", "not sure"])
-@pytest.mark.parametrize("choice", ["3", "/app/*/*"])
+@pytest.mark.parametrize("first", ["k", "s"], ids=["a leak", "not sure"])
 @pytest.mark.parametrize(
     ("skipped", "subject"), [(b"/app/a/x", b"/app/b/x"), (b"/api/a/x", b"/app/*/*")]
 )
 def test_pattern_is_refused_if_it_would_silence_a_lock_that_was_left_to_warn(
-    first: str, choice: str, skipped: bytes, subject: bytes
+    first: str, skipped: bytes, subject: bytes
 ) -> None:
-    tables = ask(f"{first}j\n9h\nn\n{choice}\n\n", [a_question(skipped), a_question(b"/app/b/x")])
+    retyped = "9h\n" if subject == b"/app/b/x" else ""
+    questions = [a_question(skipped), a_question(b"/app/b/x")]
+
+    tables = ask(f"{first}\nj\n9h /app/*/*\n{retyped}s\n", questions)
 
     assert [family.subject for family in tables] == [subject]
 
@@ -110,35 +115,50 @@ def test_enter_takes_the_default_or_asks_again_and_end_of_input_declines(default
     assert Dialog(io.StringIO(typed), io.StringIO()).confirm("Add?", default=default) is is_yes
 
 
-def test_pattern_that_has_an_answer_is_not_offered_for_a_second_one() -> None:
+def test_pattern_that_has_an_answer_is_refused_for_a_second_one() -> None:
     names = frozenset({b"/app/1", b"/app/2"})
     numbered = replace(QUESTION, subject=b"/app/*", scope=Scope.PATTERN, names=names)
 
-    tables = ask("j\n90m\nj\n5m\nn\n2\n", [numbered, a_question(b"/app/export")])
+    tables = ask("j\n90m\nj\n5m /app/*\n5m\n", [numbered, a_question(b"/app/export")])
 
     assert [family.subject for family in tables] == [b"/app/*", b"/app/export"]
 
 
 @pytest.mark.parametrize(
-    "mistake", ["0", "9", "y", "/app/*", "/api/*/*", "/*/*/*", "*", "/app/b/\x1b*", "\udcff*"]
+    "mistake",
+    [
+        "0",
+        "9",
+        "y",
+        "/app/*",
+        "/api/*/*",
+        "/*/*/*",
+        "*",
+        "/app/b/\x1b*",
+        "\udcff*",
+        "'",
+        "/app/b/* /app/*/*",
+    ],
 )
 def test_choice_that_misses_the_lock_or_reaches_every_team_is_asked_again(mistake: str) -> None:
-    tables = ask(f"j\n9h\nn\n{mistake}\n/app/*/x\n", [a_question(b"/app/b/x")])
+    tables = ask(f"j\n9h {mistake}\n9 hours /app/*/x\n", [a_question(b"/app/b/x")])
 
     assert [family.subject for family in tables] == [b"/app/*/x"]
 
 
-@pytest.mark.parametrize(("choice", "subjects"), [("", [b"/app/a", b"/app/b"]), ("2", [b"/app/*"])])
+@pytest.mark.parametrize(
+    ("choice", "subjects"), [("", [b"/app/a", b"/app/b"]), ("/app/*", [b"/app/*"])]
+)
 def test_chosen_pattern_replaces_the_proposals_that_it_covers(choice, subjects) -> None:
     proposal = replace(a_question(b"/app/a"), doubt=None, table=Limits(max_hold_s=600.0))
 
-    tables = ask(f"j\n9h\nn\n{choice}\n", [a_question(b"/app/b"), proposal])
+    tables = ask(f"j\n9h {choice}\n", [a_question(b"/app/b"), proposal])
 
     assert [family.subject for family in tables] == subjects
 
 
 def test_leader_is_declared_without_its_neighbors() -> None:
-    tables = ask("l\n2\n", [a_question(b"/app/a"), a_question(b"/app/b")])
+    tables = ask("l\n/app/*\n", [a_question(b"/app/a"), a_question(b"/app/b")])
 
     assert [family.subject for family in tables] == [b"/app/a"]
 

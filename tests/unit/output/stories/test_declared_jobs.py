@@ -83,7 +83,7 @@ def test_check_does_not_warn_before_the_limit(incident):
 def test_limit_that_was_typed_excuses_the_hold_only_if_init_saved_it(
     incident, command, answer, status
 ):
-    declare(incident, "", typed=f"j\n1h\ny\n{answer}\n")
+    declare(incident, "", typed=f"j\n1h\n{answer}\n")
 
     scan(incident, BY_NAME, command)
 

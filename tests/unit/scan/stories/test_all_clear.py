@@ -169,7 +169,7 @@ def test_init_says_that_the_configured_prefixes_miss_a_lock(incident):
     incident.lock("/b/job")
     incident.run("scan /b/")
 
-    screen = incident.run("init /b/job/", "j\n20m\n\nn\ny\n")  # the limit, but not the prefix
+    screen = incident.run("init /b/job/", "j\n20m\nn\ny\n")  # the limit, but not the prefix
 
     assert "No [[prefix]] in the file covers /b/job, so cron will not check it unless" in screen
 

@@ -200,12 +200,13 @@ def test_answer_to_init_decides_whether_a_key_is_a_lock(incident, key, typed, st
 
 
 @pytest.mark.parametrize(
-    ("keys", "widens"), [(QUEUE, "2"), (QUEUE, "1"), (["/lock/stock/a", "/lock/stock/b"], "2")]
+    ("keys", "widens"), [(QUEUE, True), (QUEUE, False), (["/lock/stock/a", "/lock/stock/b"], True)]
 )
 def test_limit_from_init_lets_no_script_delete_a_possible_waiter(incident, keys, widens):
     put(incident, *keys)
     incident.run("scan /lock/")
-    incident.run(f"init {keys[1]}", f"j\n10m\nn\n{widens}\ny\ny\n")
+    subject = "/lock/stock/*" if widens else keys[1]
+    incident.run(f"init {keys[1]}", f"j\n10m {subject}\ny\ny\n")
     check_for(incident, 15, "check /lock/")
     assert incident.status == 1
 

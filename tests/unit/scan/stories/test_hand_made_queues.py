@@ -237,7 +237,7 @@ def test_init_offers_a_limit_for_the_whole_queue(incident):
     join(incident, *QUEUE)
     check_for(incident, 15)
 
-    incident.run(f"init {QUEUE[0]}", "j\n30m\nn\n2\ny\n")
+    incident.run(f"init {QUEUE[0]}", "j\n30m /lock/stock/*\ny\n")
 
     assert 'pattern = "/lock/stock/*"' in Path("lockdoctor.toml").read_text()
 

@@ -101,7 +101,7 @@ def test_reported_hold_that_was_force_released_gets_only_the_question_about_a_wa
 
 @pytest.mark.parametrize(
     ("about_job", "written"),
-    [("\n", {}), ("j\n\n", {}), ("j\n30h\n\n", {RUNNING: JOB})],
+    [("\n", {}), ("j\n\n", {}), ("j\n30h\n", {RUNNING: JOB})],
     ids=["not sure", "a job", "a job with a limit"],
 )
 def test_hung_lock_is_offered_a_warning_whatever_the_answer_about_its_running_sibling(
@@ -122,7 +122,7 @@ def test_limit_for_an_ended_job_never_covers_its_skipped_sibling(incident, choic
     incident.lock(RUNNING)
     report_and_end(incident, HUNG)
 
-    screen = incident.run("init /bins/ --write", f"s\nj\n30h\n{choice}\n" + "y\n" * 3)
+    screen = incident.run("init /bins/ --write", f"s\nj\n30h {choice}\n30h\n")
 
     assert f"What is {HUNG}?" in screen
     assert tables() == {HUNG: JOB}
@@ -133,6 +133,6 @@ def test_warning_by_name_is_for_the_freed_lock_and_not_for_its_skipped_sibling(i
     incident.lock(HUNG)
     incident.run(f"revoke {HUNG} --force --yes")
 
-    screen = incident.run("init /bins/ --write", f"s\n\n1\n{ENTERS}")
+    screen = incident.run("init /bins/ --write", f"s\n{HUNG}\n{ENTERS}")
 
     assert (screen.count("What is"), tables()) == (1, {HUNG: WARNING})

@@ -83,16 +83,17 @@ def test_enter_saves_a_warning_only_if_none_comes_later(freed, existing, time, d
 
 
 @pytest.mark.parametrize(
-    ("times", "default"),
-    [("4m\n\n4m\n", YES), ("4m\n\n6m\n", NO_DEFAULT), ("6m\n\n4m\n", NO_DEFAULT)],
+    ("bins", "docks", "default"),
+    [("5m", "5m", YES), ("5m", "3m", NO_DEFAULT), ("3m", "5m", NO_DEFAULT)],
     ids=["both earlier", "second later", "first later"],
 )
-def test_enter_saves_several_warnings_only_if_none_comes_later(freed, times, default):
+def test_enter_saves_several_warnings_only_if_none_comes_later(freed, bins, docks, default):
     freed.lock("/docks/east")
     freed.run("revoke /docks/east --force --yes")
-    FILE.write_text('suspect_after = "5m"\n')
+    table = '[[prefix]]\nprefix = "{}"\nsuspect_after = "{}"\n'
+    FILE.write_text(table.format("/bins/", bins) + table.format("/docks/", docks))
 
-    screen = freed.run("init /bins/north/ /docks/east/", times + ENTERS)
+    screen = freed.run("init /bins/north/ /docks/east/", f"4m\n{ENTERS}")
 
     assert (default_of(screen), saved().count("[[lock]]")) == (default, 2 if default == YES else 0)
 
@@ -131,7 +132,7 @@ def test_enter_does_not_decline_the_kind_that_a_warning_needs(incident, answers,
     put(incident, "lots/L56", value="")
     incident.run("revoke lots/L56 --kind lock --force --yes")
 
-    screen = incident.run("init lots/L56", f"\n\n{answers}{ENTERS}y\ny\n")
+    screen = incident.run("init lots/L56", f"\n{answers}{ENTERS}y\ny\n")
 
     assert f"{question} [{NO_DEFAULT}]" in screen
     assert unwrapped(screen).count("next leak gets no mail") == 1
@@ -142,7 +143,7 @@ def test_enter_does_not_decline_the_kind_that_a_warning_needs(incident, answers,
 def test_enter_saves_the_warning_only_without_an_added_prefix(freed, answer, default):
     FILE.write_text('[[prefix]]\nprefix = "/docks/"\n')
 
-    screen = freed.run("init /bins/north/", f"\n\n{answer}\n{ENTERS}")
+    screen = freed.run("init /bins/north/", f"\n{answer}\n{ENTERS}")
 
     assert "Add this prefix? [y/N]" in screen
     assert (default_of(screen), saved().count("[[prefix]]")) == (default, 1)
@@ -180,9 +181,7 @@ def test_enter_declines_a_prefix_if_there_is_no_answer_to_lose(incident):
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True], ids=["end of input", "Ctrl-C"])
-@pytest.mark.parametrize(
-    ("flags", "answered"), [("", 0), ("", 1), ("", 2), ("--write", 0), ("--write", 1)]
-)
+@pytest.mark.parametrize(("flags", "answered"), [("", 0), ("", 1), ("--write", 0)])
 def test_end_of_input_and_ctrl_c_save_nothing(freed, monkeypatch, flags, answered, is_interrupted):
     def read_or_interrupt(terminal, readline=Terminal.readline):
         if line := readline(terminal):
@@ -202,6 +201,6 @@ def test_single_key_whose_warning_is_declined_is_noted_as_unwatched(incident, la
     put(incident, "/lock/stock/north")
     incident.run("revoke /lock/stock/north --kind lock --force --yes")
 
-    screen = incident.run("init /lock/stock/north", f"\n\n{last}\n")
+    screen = incident.run("init /lock/stock/north", f"\n{last}\n")
 
     assert ("Cron may not warn" in screen) is is_noted

@@ -25,11 +25,13 @@ def subjects():
 
 
 def offers(screen):
-    return re.findall(r"^  \d  (\S*\*\S*)$", screen, re.MULTILINE)
+    """Return the names and patterns that the question about a job suggests adding."""
+    added = re.search("get it, add (.*?) after the time", unwrapped(screen))
+    return added[1].split(" or ") if added else []
 
 
 def listed(screen):
-    return re.findall(r"^  (/[^\s,]+)", screen, re.MULTILINE)
+    return re.findall(r"^  (/[^\s,]+)(?:,|$)", screen, re.MULTILINE)
 
 
 def mailed_leaks(incident, screen):
@@ -78,18 +80,18 @@ def free_plain_key(incident, busy=(DAILY, HOURLY)):
 @pytest.mark.parametrize(
     ("answers", "written", "mailed"),
     [
-        ("3\n", ["/funds/fy27/*"], {FUNDS[0]}),
-        ("4\n", ["/funds/*/*"], {FUNDS[0], "/funds/fy28/audio"}),
-        ("1\n", [AUDIO], set()),
+        ("/funds/fy27/*", ["/funds/fy27/*"], {FUNDS[0]}),
+        ("/funds/*/*", ["/funds/*/*"], {FUNDS[0], "/funds/fy28/audio"}),
+        (AUDIO, [AUDIO], set()),
     ],
     ids=["the directory", "all directories", "the name"],
 )
-def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
+def test_lock_with_a_number_in_its_directory_can_get_a_pattern_for_its_neighbors(
     incident, answers, written, mailed
 ):
     free_mutex(incident, AUDIO, beside=FUNDS)
 
-    screen = incident.run(f"init {AUDIO}/", f"5m\n{answers}y\n")
+    screen = incident.run(f"init {AUDIO}/", f"5m {answers}\ny\n")
     incident.lock(FUNDS[0])
     incident.lock("/funds/fy28/audio")
     put(incident, "/funds/fy27/ledger-service")
@@ -106,24 +108,24 @@ def test_chosen_pattern_gets_a_leak_in_a_neighboring_directory_mailed(incident, 
     incident.lock(name)
     incident.run(f"revoke {name} --force --yes")
 
-    screen = incident.run(f"init {name}/", "5m\n4\ny\n")
+    screen = incident.run(f"init {name}/", f"5m {pattern}\ny\n")
     incident.lock(neighbor := name.replace("north", "south"))
 
     assert (subjects(), mailed_leaks(incident, screen)) == ([pattern], {neighbor})
 
 
-@pytest.mark.parametrize(("name", "choices"), [("/a", 0), ("/a/b", 2), ("/a/b/c/d/e/f/g", 4)])
-def test_question_has_two_to_four_choices(incident, name, choices):
-    free_mutex(incident, name, beside=[])
+@pytest.mark.parametrize(("name", "choices"), [("/a", 0), ("/a/b", 1), ("/a/b/c/d/e/f/g", 3)])
+def test_question_about_a_job_suggests_up_to_three_patterns(incident, name, choices):
+    incident.lock(name)
 
-    screen = incident.run(f"init {name}/", "5m\n")
+    screen = incident.run(f"init {name}/", "j\n")
 
-    assert len(re.findall(r"^  \d  /", screen, re.MULTILINE)) == choices
+    assert len(offers(screen)) == choices
 
 
 @pytest.mark.parametrize(
     ("choice", "subject"),
-    [("1", "/tracks/east-1"), ("/tracks/east-1", "/tracks/east-1"), ("", "/tracks/east-*")],
+    [("/tracks/east-1", "/tracks/east-1"), ("", "/tracks/east-*")],
 )
 def test_job_among_brief_siblings_can_get_a_limit_of_its_own(incident, choice, subject):
     incident.lock("/tracks/east-1")
@@ -131,17 +133,19 @@ def test_job_among_brief_siblings_can_get_a_limit_of_its_own(incident, choice, s
     incident.run("check /tracks/")
     incident.unlock("/tracks/east-2", lease)
 
-    incident.run("init /tracks/", f"j\n10h\n{choice}\ny\n")
+    screen = incident.run("init /tracks/", f"j\n10h {choice}\ny\n")
 
+    assert "Report /tracks/east-* as leaked" in screen
+    assert offers(screen) == ["/tracks/east-1", "/tracks/*"]
     assert subjects() == [subject]
 
 
 @pytest.mark.parametrize(
     ("job", "leak", "typed"),
     [
-        ("/tracks/a", "/tracks/b", "j\n10h\n\n5m\n2\n"),
-        ("/tracks/b", "/tracks/a", "j\n10h\n\n5m\n2\n"),
-        ("/tracks/1", "/tracks/2", "j\n10h\n\n5m\n2\n"),
+        ("/tracks/a", "/tracks/b", "j\n10h\n5m\n"),
+        ("/tracks/b", "/tracks/a", "j\n10h\n5m\n"),
+        ("/tracks/1", "/tracks/2", "j\n10h\n5m\n"),
     ],
     ids=["job first", "leak first", "one family"],
 )
@@ -158,7 +162,7 @@ def test_running_job_keeps_its_own_limit_under_the_pattern_of_a_leak(incident, j
 
 @pytest.mark.parametrize(
     ("answer", "written", "reported"),
-    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("n\n\ny", WEEKLY, set())],
+    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("n\ny", WEEKLY, set())],
 )
 def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     incident, answer, written, reported
@@ -167,7 +171,7 @@ def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     put(incident, REGISTRATION)  # no scan has seen it
     incident.cluster.put(b"/mail/send/template", b"data")
 
-    screen = incident.run(f"init {WEEKLY} --kind lock", f"\n\n{answer}\ny\n")
+    screen = incident.run(f"init {WEEKLY} --kind lock", f"\n{answer}\ny\n")
     put(incident, DAILY, value="")
 
     assert (listed(screen), subjects()) == ([REGISTRATION, DAILY, HOURLY], [written])
@@ -182,7 +186,7 @@ def test_declared_neighbor_keeps_its_kind_under_the_pattern(incident, kind):
     put(incident, REGISTRATION)
     free_plain_key(incident)
 
-    screen = incident.run(f"init {WEEKLY}", "5m\n2\ny\ny\n")
+    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
     put(incident, DAILY, value="")
 
     assert (REGISTRATION in screen, mailed_leaks(incident, screen)) == (False, {DAILY})
@@ -194,24 +198,24 @@ def test_leaked_key_beside_only_a_registration_is_offered_only_its_directory(inc
     put(incident, REGISTRATION, value="")
     free_plain_key(incident, busy=())
 
-    screen = incident.run(f"init {WEEKLY}", "5m\n2\nn\n\ny\ny\n")
+    screen = incident.run(f"init {WEEKLY}", "5m\nn\ny\ny\n")
 
-    assert (set(offers(screen)), listed(screen)) == ({"/mail/send/*"}, [REGISTRATION])
+    assert ("Apply this to /mail/send/*?" in screen, listed(screen)) == (True, [REGISTRATION])
     assert subjects() == [WEEKLY]  # the pattern was declined
 
 
-@pytest.mark.parametrize(("answer", "offered"), [("k", ["yard:gate:*"]), ("j", [])])
-def test_pattern_without_a_used_sibling_is_offered_only_for_a_leak(incident, answer, offered):
+@pytest.mark.parametrize(("answer", "is_offered"), [("k", True), ("j", False)])
+def test_pattern_without_a_used_sibling_is_offered_only_for_a_leak(incident, answer, is_offered):
     put(incident, "yard:gate:north", value="")
 
-    assert offers(incident.run("init yard:gate:north", f"{answer}\n5m\n1\n")) == offered
+    assert ("yard:gate:*" in incident.run("init yard:gate:north", f"{answer}\n")) is is_offered
 
 
 def test_unrecognized_key_gets_no_pattern_whose_matches_cannot_be_read(incident):
     free_plain_key(incident)
     incident.cluster.denied_prefixes.add(b"/mail/send/")
 
-    incident.run(f"init {WEEKLY}", "5m\n2\n\ny\ny\n")
+    incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
 
     assert subjects() == [WEEKLY]
 
@@ -232,7 +236,7 @@ def test_every_held_lock_is_listed_except_those_of_the_same_family(incident):
     for name in (*leaders, *(f"/orders/{number}" for number in range(100, 130))):
         incident.lock(name)
 
-    screen = incident.run("init /orders/17/", "j\n5m\nn\n2\n\n")
+    screen = incident.run("init /orders/17/", "j\n5m /orders/*\n\n")
 
     assert (listed(screen)[10:], "and 20 more" in screen) == (leaders, True)
 
@@ -251,7 +255,7 @@ def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
     incident.lock("/tracks/b")
     revoked = incident.run("revoke --prefix /tracks/", "/tracks/a\n\n")
 
-    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "j\n10h\n\n5m\n2\ny\n")
+    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "j\n10h\n5m\ny\n")
     incident.lock("/tracks/next")
 
     assert [table.prefix for table in read_config(FILE).tables] == [b"/tracks/b", b"/tracks/*"]
@@ -269,12 +273,12 @@ def leak_beside_jobs(incident, jobs):
     incident.cluster.clock.advance(60)
 
 
-@pytest.mark.parametrize(("about_job", "more"), [("\n", []), ("j\n10h\n1\n", ["/g/t-2"])])
-def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_job, more):
+@pytest.mark.parametrize(("about_job", "more"), [("\n", []), ("j\n10h\n", ["/g/t-2"])])
+def test_default_is_only_the_hold_that_the_question_named(incident, about_job, more):
     leak_beside_jobs(incident, ["/g/t-2"])
     keys = keys_of(incident)
 
-    screen = incident.run("init /g/", f"j\n20s\nn\n1\n{about_job}y\n")
+    screen = incident.run("init /g/", f"j\n20s\n{about_job}y\n")
     incident.run("revoke --prefix /g/ --yes")
 
     assert re.findall(r"(\S+)\sis\sheld\snow", screen) == ["/g/t-1", "/g/t-2"]
@@ -285,7 +289,7 @@ def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_j
 def test_pattern_lists_every_held_sibling_that_is_over_the_limit(incident):
     leak_beside_jobs(incident, jobs := [f"/g/t-{number}" for number in range(20, 32)])
 
-    screen = incident.run("init /g/", "j\n20s\nn\n2\n\n")
+    screen = incident.run("init /g/", "j\n20s /g/t-*\n\n")
 
     assert sorted(re.findall(r"(\S+), held now.*over this limit", screen)) == jobs
 
@@ -304,14 +308,14 @@ def test_choice_of_several_names_lists_them(incident):
     for name, lease in leases.items():
         incident.unlock(name, lease)
 
-    assert listed(incident.run("init /orders/", "j\n3h\n1\n\n")) == list(leases)
+    assert listed(incident.run("init /orders/", "j\n3h /orders/17 /orders/18\n")) == list(leases)
 
 
 @pytest.mark.parametrize(
     ("job", "typed"),
     [
-        ("/jobs/west-1", "\nj\n5m\nn\n/jobs/*\n1\ny\n"),
-        ("/jobs/east-1", "j\n5m\nn\n/jobs/*\ny\n\n\ny\n"),
+        ("/jobs/west-1", "\nj\n5m /jobs/*\n5m\ny\n"),
+        ("/jobs/east-1", "j\n5m /jobs/*\ny\n\ny\n"),
     ],
     ids=["skip first", "pattern first"],
 )
@@ -323,7 +327,8 @@ def test_skipped_leader_never_gets_the_limit_of_a_pattern(incident, job, typed):
     incident.cluster.clock.advance(600)
     incident.run("revoke --prefix /jobs/ --yes")
 
-    assert (subjects(), "which you skipped" in screen) == ([job], True)
+    assert subjects() == [job]
+    assert re.search(r"which you skipped|Dropped the pattern /jobs/\*", unwrapped(screen))
     assert keys_of(incident) == {f"/jobs/leader/{leader:x}"}
 
 
@@ -342,7 +347,7 @@ def test_pattern_that_may_limit_an_unasked_job_needs_a_yes(incident, scan, age_s
     incident.run(scan)
     incident.cluster.clock.advance(age_s)
 
-    screen = incident.run("init /bins/north/ --write", "j\n5m\nn\n2\n\n\n")
+    screen = incident.run("init /bins/north/ --write", "j\n5m /bins/*\n\n")
 
     assert (listed(screen), subjects()) == (["/bins/stocktake"], [written])
 
@@ -353,7 +358,7 @@ def test_idle_neighbor_does_not_remove_the_question_about_a_running_job(incident
     incident.lock("/bins/stocktake")
     incident.run("scan /bins/")
 
-    screen = incident.run("init /bins/north/ --write", "j\n5m\nn\n2\n\n\n")
+    screen = incident.run("init /bins/north/ --write", "j\n5m /bins/*\n\n")
 
     assert "also covers /bins/idle" in screen
     assert ("Apply this to /bins/*?" in screen, subjects()) == (True, ["/bins/north"])
@@ -367,7 +372,7 @@ def test_pattern_that_limits_a_job_that_cron_reported_as_blocking_needs_a_yes(in
         incident.cluster.clock.advance(CRON_S)
     assert "/bins/stocktake is blocking" in mail
 
-    screen = incident.run("init /bins/north/ --write", "j\n2h\nn\n2\n\n\n")
+    screen = incident.run("init /bins/north/ --write", "j\n2h /bins/*\n\n")
 
     assert ("Apply this to /bins/*?" in screen, subjects()) == (True, ["/bins/north"])
 
@@ -379,7 +384,7 @@ def test_reported_hold_that_has_ended_does_not_count_against_the_next_one(incide
     incident.cluster.revoke(job)
     incident.lock("/bins/stocktake")
 
-    assert "Apply this" not in incident.run("init /bins/north/", "j\n5m\nn\n2\ny\n")
+    assert "Apply this" not in incident.run("init /bins/north/", "j\n5m /bins/*\ny\n")
     assert subjects() == ["/bins/*"]
 
 
@@ -389,16 +394,16 @@ def test_question_describes_the_suspect_and_not_an_older_hold_with_a_long_ttl(in
     incident.cluster.clock.advance(30)
     incident.lock("/tracks/2")
 
-    screen = incident.run("init /tracks/", "j\n2h\n1\ny\n")
+    screen = incident.run("init /tracks/", "j\n2h /tracks/2\ny\n")
 
     assert re.findall(r"(\S+)\sis\sheld\snow", screen)[:1] == subjects() == ["/tracks/2"]
 
 
-def test_enter_declines_a_default_pattern_that_covers_another_suspect(incident):
+def test_default_is_no_pattern_that_covers_another_suspect(incident):
     incident.lock("/bins/1")
     incident.lock("/bins/2")
 
-    incident.run("init /bins/ --write", "j\n5m\n" + "\n" * 5)
+    incident.run("init /bins/ --write", "j\n5m\n" + "s\n")
 
     assert subjects() == ["/bins/1"]
 
@@ -407,10 +412,10 @@ def test_effects_follow_all_tables_with_one_paragraph_for_jobs_and_one_for_warni
     for name in ("/a/x", "/b/y", "/c/z", "/d/z"):
         incident.lock(name)
 
-    screen = unwrapped(incident.run("init", "k\n\n\n" * 2 + "j\n12h\n\nj\n9h\n\ny\n"))
+    screen = unwrapped(incident.run("init", "k\n" * 2 + "j\n12h\nj\n9h\n" + "\ny\n"))
 
     assert screen.count("Type a limit") == 1
-    assert f'max_hold = "9h" {JOB_EFFECT} {WARNING_EFFECT} Create' in screen
+    assert f'suspect_after = "2m" {JOB_EFFECT} {WARNING_EFFECT} Create' in screen
     assert "No check in the history" not in screen
 
 
@@ -433,7 +438,7 @@ def test_job_over_a_limit_for_many_locks_can_get_its_own(incident, command, tabl
 
     assert revoke_steps(screen)
     assert ("If it is healthy" in screen) is may_be_healthy
-    incident.run("init /bins/stocktake/ --write", "j\n12h\n\n")
+    incident.run("init /bins/stocktake/ --write", "j\n12h\n")
     incident.run("check /bins/")
     assert incident.status == 0
 
@@ -446,16 +451,6 @@ def test_job_beside_a_freed_lock_that_outlasted_their_limit_is_asked_about_once(
     incident.run("revoke /j/t1", "/j/t1\n")
     FILE.write_text('[[lock]]\npattern = "/j/t*"\nmax_hold = "2m"\n')
 
-    screen = incident.run("init /j/t2/ --write", "j\n9h\n\n" * 2)
+    screen = incident.run("init /j/t2/ --write", "j\n9h\n" * 2)
 
     assert (screen.count("What is /j/"), subjects()) == (1, ["/j/t*", "/j/t2"])
-
-
-def test_patterns_show_no_count_because_the_run_has_not_read_their_keys(incident):
-    for name in FUNDS:
-        incident.lock(name)
-    incident.lock(AUDIO)
-
-    screen = incident.run(f"init {AUDIO}/", "k\n\n\n\n")
-
-    assert re.findall(r"^  \d  /funds/fy27/\*(.*)", screen, re.MULTILINE) == [""]

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.init.family import LEADER
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
@@ -47,7 +48,7 @@ def leak_and_free(incident, *names):
 def test_enter_chooses_the_pattern_of_the_next_leak_but_never_all_locks(incident, name, subject):
     leak_and_free(incident, name)
 
-    screen = incident.run(f"init {name}/", "\n\n\n")
+    screen = incident.run(f"init {name}/", "\n\n")
 
     assert tables() == {subject: WARNING}
     assert re.findall(r"(\S+) \[y/n\]", screen, re.IGNORECASE) == ["lockdoctor.toml?"]
@@ -57,7 +58,7 @@ def test_enter_sets_a_warning_although_a_waiter_holds_the_freed_lock_now(inciden
     leak_and_free(incident, "/bins/north")
     incident.lock("/bins/north")
 
-    screen = incident.run("init /bins/north/", "\n\n\ny\n")
+    screen = incident.run("init /bins/north/", "\n\ny\n")
 
     assert "force-released" in screen.partition("What is /bins/")[0]
     assert tables() == {"/bins/*": WARNING}
@@ -66,15 +67,15 @@ def test_enter_sets_a_warning_although_a_waiter_holds_the_freed_lock_now(inciden
 def test_name_with_one_part_stays_a_name(incident):
     leak_and_free(incident, "/my-lock")
 
-    screen = incident.run("init /my-lock/", "\ny\n")
+    incident.run("init /my-lock/", "\ny\n")
 
-    assert (tables(), "For which locks?" in screen) == ({"/my-lock": WARNING}, False)
+    assert tables() == {"/my-lock": WARNING}
 
 
 def test_second_check_mails_the_next_leak_but_not_the_job_beside_it(incident):
     incident.lock("/bins/stocktake")
     leak_and_free(incident, "/bins/north")
-    screen = incident.run("init /bins/", "j\n10h\n\n" + "\n\n" + "y\n")
+    screen = incident.run("init /bins/", "j\n10h\n" + "\n" + "y\n")
     (line,) = re.findall(r"\*/5 .*? (check .*)", screen)
     incident.lock("/bins/south")
 
@@ -99,28 +100,74 @@ def test_default_is_above_the_healthy_holds(incident, held_s, after_s):
     leak_and_free(incident, "/bins/north")
 
     # A hold of 40m is long enough for the question about what it was.
-    incident.run("init /bins/ --write", "k\n\n\n" if held_s > 600 else "\n\n")
+    incident.run("init /bins/ --write", "k\n\n" if held_s > 600 else "\n")
 
     assert tables() == {"/bins/*": {"suspect_after_s": after_s}}
+
+
+def list_warnings(screen):
+    """Return the rows of the question about the warnings."""
+    return re.findall(r'^  (/\S+) +suspect_after = "(\w+)"$', screen, re.MULTILINE)
+
+
+def test_incident_needs_two_answers_for_a_job_one_for_a_leader_and_one_for_all_leaks(incident):
+    jobs = ["/bins/stocktake", "/crates/41", "/crates/42", "/mail/digest", "/ovens/2"]
+    leaders = ["/plant/scheduler", "/yard/dispatcher"]
+    patterns = ["/bins/*", "/docks/*/*", "/orders/*", "/ovens/*"]
+    for name in (*jobs, *leaders):
+        incident.lock(name)
+    leak_and_free(incident, "/bins/north", "/docks/d-17/c2", "/orders/7", "/ovens/3")
+    answers = ["j", "10h"] * len(jobs) + ["l"] * len(leaders) + [""]
+
+    screen = incident.run("init", "".join(f"{answer}\n" for answer in (*answers, "y")))
+
+    assert list_warnings(screen) == [(pattern, "2m") for pattern in patterns]
+    assert tables() == {
+        **dict.fromkeys(jobs, JOB),
+        **dict.fromkeys(leaders, LEADER),
+        **dict.fromkeys(patterns, WARNING),
+    }
+
+
+@pytest.mark.parametrize(
+    ("typed", "subjects", "after_s"),
+    [
+        ("5m", ["/bins/*", "/docks/a/*"], 300),
+        ("/docks/*/*", ["/bins/*", "/docks/*/*"], 120),
+        ("5 min /bins/north /docks/*/b", ["/bins/north", "/docks/*/b"], 300),
+        ("5m /dock/*/*\n", ["/bins/*", "/docks/a/*"], 120),
+        ("5m /*/*\n", ["/bins/*", "/docks/a/*"], 120),
+        ("s", [], None),
+    ],
+    ids=["a time", "a pattern", "both", "no match", "all keys", "skip"],
+)
+def test_typed_time_is_for_all_leaks_and_a_pattern_for_those_that_it_matches(
+    incident, typed, subjects, after_s
+):
+    leak_and_free(incident, "/bins/north", "/docks/a/b")
+
+    incident.run("init --write", f"{typed}\n")
+
+    assert tables() == {subject: {"suspect_after_s": after_s} for subject in subjects}
 
 
 def test_one_warning_answers_for_all_freed_locks_that_it_covers(incident):
     leak_and_free(incident, "/bins/north", "/bins/south")
 
-    screen = incident.run("init /bins/ --write", "\n\n" * 2)
+    screen = incident.run("init /bins/ --write", "\n")
 
     assert (screen.count(QUESTION), tables()) == (1, {"/bins/*": WARNING})
 
 
 @pytest.mark.parametrize("job", ["/bins/t-2", "/bins/upkeep"], ids=["one family", "two families"])
-@pytest.mark.parametrize(("typed", "is_declared"), [("j\n10h\n\n", True), ("\n", False)])
+@pytest.mark.parametrize(("typed", "is_declared"), [("j\n10h\n", True), ("\n", False)])
 def test_warning_leaves_the_question_about_a_job_open_and_survives_a_skip(
     incident, job, typed, is_declared
 ):
     incident.lock("/bins/t-1")
     incident.lock(job)
 
-    incident.run("init /bins/ --write", f"k\n\n\n{typed}")
+    incident.run("init /bins/ --write", f"k\n{typed}\n")
 
     assert tables() == {"/bins/*": WARNING, **({job: JOB} if is_declared else {})}
 
@@ -136,7 +183,7 @@ def test_enter_keeps_the_users_warning_and_a_typed_time_changes_it(
     incident.run("init /bins/ --write", "\n\n")
     assert list(tables().values()) == [{"suspect_after_s": after_s}]
 
-    incident.run("init /bins/ --write", "5m\n1\n" if "name" in subject else "5m\n\n")
+    incident.run("init /bins/ --write", "5m /bins/north\n" if "name" in subject else "5m\n")
     assert FILE.read_text() == text.replace(written, "5m")
 
 
@@ -190,7 +237,7 @@ def test_later_leak_takes_back_the_pattern_of_a_job(incident):
     incident.lock("/bins/a")
     incident.lock("/bins/b")
 
-    incident.run("init /bins/ --write", "j\n10h\nn\n2\ny\n" + "k\n" + "\n" + "\n\n")
+    incident.run("init /bins/ --write", "j\n10h /bins/*\ny\n" + "k\n" + "\n")
 
     assert tables() == {"/bins/a": JOB, "/bins/*": WARNING}
 
@@ -207,7 +254,7 @@ def test_enter_alone_never_makes_a_key_a_lock(incident):
 def test_key_that_checks_find_by_its_name_gets_no_kind(incident):
     put(incident, "/my-lock/job")
 
-    incident.run("init /my-lock/job --write", "k\n\n1\n")
+    incident.run("init /my-lock/job --write", "k\n/my-lock/job\n")
 
     assert tables() == {"/my-lock/job": WARNING}
 
@@ -287,7 +334,7 @@ def test_prefix_for_a_warning_needs_a_yes(incident, flags, answer, is_added):
     FILE.write_text(OTHER_PREFIX)
     leak_and_free(incident, "/bins/north")
 
-    incident.run(f"init /bins/north/ {flags}", f"\n\n{answer}\ny\n")
+    incident.run(f"init /bins/north/ {flags}", f"\n{answer}\ny\n")
 
     assert tables() == {"/bins/*": WARNING}
     assert ('prefix = "/bins/"' in FILE.read_text()) is is_added
@@ -306,6 +353,6 @@ def test_second_init_for_a_freed_lock_prints_no_narrower_line_than_the_first(inc
     incident.run("check /other/")
     leak_and_free(incident, "/bins/north")
 
-    screens = incident.run("init /bins/north/", "\n\ny\n"), incident.run("init /bins/north/", "\n")
+    screens = incident.run("init /bins/north/", "\ny\n"), incident.run("init /bins/north/", "\n")
 
     assert [re.findall(r"\*/5 .*? check (\S+)", screen) for screen in screens] == [["/bins/"]] * 2
