@@ -26,7 +26,9 @@ from lockdoctor.lint.go.edits import (
     find_error_check,
     find_loop,
     find_statement,
+    find_variables,
     first_line,
+    is_assigned,
     is_changed_before,
     is_whole_line,
     last_line,
@@ -108,21 +110,56 @@ def _add_context_advice(fix: Fix, code: str, function: Function) -> Fix:
     if "context." not in code:
         return fix
     # etcd's client retries until its context ends, and a detached one has no deadline.
-    timed = Fix(f"{fix.text} Give the release its own timeout.", fix.single_line)
-    return _add_import_advice(timed, function)
+    text = f"{fix.text} Give the release its own timeout, which starts after the work."
+    if imports := _advise_imports(function, "context"):
+        return Fix(f"{text} {imports}")
+    return Fix(text, fix.single_line)
 
 
-def _add_import_advice(fix: Fix, function: Function) -> Fix:
-    return fix if "context" in function.file.imports else Fix(f"{fix.text} Import `context`.")
+def _advise_imports(function: Function, *packages: str) -> str:
+    missing = [f"`{name}`" for name in packages if name not in function.file.imports]
+    return f"Import {' and '.join(missing)}." if missing else ""
 
 
-def fix_canceled_release(context: Node, function: Function) -> Fix:
-    """Return the fix for a release whose context may have ended."""
-    code = format_detached(node_text(context), function.file)
-    # A line that drops the only use of a variable would not compile.
-    if not code.isprintable() or leaves_name_unused([context], code, function):
+def fix_canceled_release(call: Node, context: Node, function: Function) -> Fix:
+    """
+    Return the fix for a release whose context may have ended: a function literal around the call.
+
+    A timeout that is created next to a `defer` would start before the work, and pass during it.
+    """
+    detached, source = format_detached(node_text(context), function.file), function.file.source
+    around = source[call.start_byte : context.start_byte], source[context.end_byte : call.end_byte]
+    before, after = (text.decode(errors="replace") for text in around)
+    parent = call.parent or call
+    keyword = {"defer_statement": "defer ", "go_statement": "go "}.get(parent.type, "")
+    variables = find_variables(f"{before} {after}")
+    # `defer` evaluates the lock's variable at once, but a literal does so only when it runs.
+    may_change = keyword and (
+        find_loop(call, function)
+        or any(
+            is_assigned(use) and use.start_byte > call.start_byte
+            for name in variables
+            for use in function.find_uses(name)
+        )
+    )
+    if (
+        may_change
+        or not node_text(call).isprintable()
+        or not variables.isdisjoint({"releasing", "stop"})
+        # A line that drops the only use of a variable would not compile.
+        or leaves_name_unused([context], detached, function)
+    ):
         return Fix()
-    return _add_import_advice(Fix(f"Release the lock with `{code}`, plus a timeout."), function)
+    is_used = not keyword and parent.type != "expression_statement"
+    code = (
+        f"{keyword}func() {'error ' if is_used else ''}{{",
+        f"    releasing, stop := context.WithTimeout({detached}, 10*time.Second)",
+        "    defer stop()",
+        f"    {'return ' if is_used else ''}{before}releasing{after}",
+        "}()",
+    )
+    advice = f"Replace `{keyword}{node_text(call)}`, so that a new timeout starts after the work:"
+    return Fix(f"{_advise_imports(function, 'context', 'time')} {advice}".lstrip(), code=code)
 
 
 def fix_parked_lock(hold: CriticalSection, parked: Sequence[PathEnd]) -> Fix:

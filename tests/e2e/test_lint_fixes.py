@@ -52,17 +52,14 @@ def handle(close="h.s.Close()", **options):
     return helper("*Held", "&Held{s: s, m: m}", release, **options)
 
 
+LIMITED = f"s := shared\nctx, stop := context.WithTimeout(ctx, 1e12)\ndefer stop()\n{LOCK}"
 DEFERRING = f"{ACQUIRE}defer lk.Release()\nreturn work()"
 CASES = {
     "local": ("", inline(f"{OPEN}{LOCK}defer {UNLOCK}return work()")),
     "shared": ("", inline(f"s := shared\n{LOCK}{WORK}{UNLOCK}return nil")),
-    "canceled": (
-        "",
-        inline(
-            "s := shared\nctx, stop := context.WithTimeout(ctx, 1e12)\n"
-            f"defer stop()\n{LOCK}defer m.Unlock(ctx)\nreturn work()"
-        ),
-    ),
+    "canceled": ("", inline(f"{LIMITED}defer m.Unlock(ctx)\nreturn work()")),
+    "literal": ("", inline(f"{LIMITED}defer func() {{\nm.Unlock(ctx)\n}}()\nreturn work()")),
+    "checked": ("", inline(f"{LIMITED}work()\nreturn m.Unlock(ctx)")),
     "failure": (handle(on_failure=""), DEFERRING),
     "release": (handle(close=""), DEFERRING),
     "closure": (
@@ -121,9 +118,66 @@ def apply_fix(finding):
         lines[number] += "\ns.Close()"
     for number in map(int, re.findall(r"after Unlock \(line (\d+)\)", fix)):
         lines[number] += "\nh.s.Close()" if "h." in lines[number] else "\ns.Close()"
-    for code in re.findall(r"Release the lock with `(.*?)`", fix):
-        lines[finding.place.line] = lines[finding.place.line].replace("(ctx)", f"({code})")
+    for old, new in re.findall(r"Replace `(.*?)`.*: `(.*)`", fix):
+        lines[finding.place.line] = lines[finding.place.line].replace(old, new)
+    for package in re.findall(r"Import `(\w+)`", fix):
+        lines[2] += f'\n"{package}"'
     path.write_text("\n".join(lines.values()))
+
+
+def run_go(directory, *arguments):
+    for file in ("go.mod", "go.sum"):
+        shutil.copy(SOURCES / "examples" / file, directory)
+    command = ["go", "run", "-trimpath", "-ldflags=-s -w", ".", *arguments]
+    done = subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, timeout=300, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+LONG_JOB = """package main
+import (
+"context"
+"fmt"
+"os"
+"time"
+clientv3 "go.etcd.io/etcd/client/v3"
+"go.etcd.io/etcd/client/v3/concurrency"
+)
+func run(s *concurrency.Session, name string) error {
+ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+defer cancel()
+m := concurrency.NewMutex(s, name)
+if err := m.Lock(ctx); err != nil {
+return err
+}
+defer m.Unlock(ctx)
+time.Sleep(11 * time.Second)
+return nil
+}
+func main() {
+client, _ := clientv3.New(clientv3.Config{Endpoints: os.Args[1:2]})
+s, err := concurrency.NewSession(client)
+if err != nil {
+panic(err)
+}
+defer s.Close()
+err = run(s, os.Args[2])
+left, _ := client.Get(context.Background(), os.Args[2], clientv3.WithPrefix())
+fmt.Print(err, " ", left.Count)
+}
+"""
+
+
+def test_fixed_release_works_after_a_job_that_outlasts_the_new_timeout(etcd, tmp_path):
+    (tmp_path / "main.go").write_text(LONG_JOB)
+    (finding,) = lint_paths([tmp_path]).findings
+    assert "10*time.Second" in format_fix(finding)
+
+    apply_fix(finding)
+
+    assert run_go(tmp_path, etcd.endpoint, f"/{tmp_path.name}/job") == "<nil> 0"
 
 
 def test_printed_fixes_end_the_leak_and_callers_still_exclude_each_other(etcd, tmp_path):
@@ -142,15 +196,11 @@ def test_printed_fixes_end_the_leak_and_callers_still_exclude_each_other(etcd, t
     main = main.replace("// IMPORTS", "\n".join(imports)).replace("// CASES", "\n".join(cases))
     (tmp_path / "main.go").write_text(main)
 
-    command = ["go", "run", "-trimpath", "-ldflags=-s -w", ".", etcd.endpoint, f"/{tmp_path.name}/"]
-    done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=300, check=False
-    )
+    printed = run_go(tmp_path, etcd.endpoint, f"/{tmp_path.name}/")
 
-    assert done.returncode == 0, done.stderr
     expected = {f"before/{name}": {"leaks": True, "excludes": True} for name in CASES}
     expected["before/deferred"] = {"leaks": False, "excludes": False}
     expected |= {f"after/{name}": {"leaks": False, "excludes": True} for name in CASES}
-    assert json.loads(done.stdout) == expected
+    assert json.loads(printed) == expected
     assert len(findings) == len(CASES)
     assert not lint_paths([tmp_path / "after"]).findings

@@ -76,8 +76,11 @@ def _render_finding(finding: Violation, *, wraps: bool) -> Iterator[RenderableTy
     lead = safe(before.expandtabs(4))
     yield NoWrapText(f" {place.line} | {lead}{safe(after.expandtabs(4))}")
     yield NoWrapText.assemble(f" {margin} | {' ' * len(lead)}", ("^" * finding.width, "bold red"))
-    label, fix = f" {margin} = fix: ", format_fix(finding)
+    label = f" {margin} = fix: "
+    # Wrapped Go would not compile, so code gets lines of its own.
+    fix = safe(finding.fix.text) if finding.fix.code else format_fix(finding)
     yield Indented(label, [fix]) if wraps else NoWrapText(label + fix)
+    yield from (NoWrapText(f" {margin}   {safe(line)}") for line in finding.fix.code)
     for related in finding.related:
         file = "line " if related.place.file == place.file else f"{safe(related.place.file)}:"
         yield NoWrapText(

@@ -166,7 +166,7 @@ def _report(
     function: Function, call: Node, why: Cause, origin: Origin, context: Node | None = None
 ) -> Violation:
     related = (Related(node_position(origin.function.file, origin.node), Role.DEADLINE),)
-    fix = None if context is None else fix_canceled_release(context, function)
+    fix = None if context is None else fix_canceled_release(call, context, function)
     release = OpeningCall(call, function)
     return release.make_finding(LintRule.CANCELED_RELEASE, Severity.WARNING, why, related, fix)
 

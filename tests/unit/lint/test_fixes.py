@@ -41,7 +41,7 @@ FAIL = """
         return err // early
     }
 """
-TIMEOUT_ADVICE = " Give the release its own timeout."
+TIMEOUT_ADVICE = " Give the release its own timeout, which starts after the work."
 
 
 def label_lines(finding, source):
@@ -1136,7 +1136,43 @@ def test_canceled_release_gets_a_context_that_its_go_release_has(go, context):
 
     (finding,) = lint_sources([go_mod, Source("a.go", (HEAD + code).encode())]).findings
 
-    assert format_fix(finding) == f"Release the lock with `context.{context}`, plus a timeout."
+    assert f"context.WithTimeout(context.{context}, " in format_fix(finding)
+
+
+REQUEST_LOCK = "m := concurrency.NewMutex(shared, x)\n" + LOCK.partition("x)")[2]
+TIMED = (
+    "releasing, stop := context.WithTimeout(context.WithoutCancel(r.Context()), 10*time.Second);"
+    " defer stop();"
+)
+
+
+@pytest.mark.parametrize(
+    ("release", "code"),
+    [
+        ("defer m.Unlock(r.Context())", f"defer func() {{ {TIMED} m.Unlock(releasing) }}()"),
+        ("m.Unlock(r.Context())", f"func() {{ {TIMED} m.Unlock(releasing) }}()"),
+        ("_ = m.Unlock(r.Context())", f"func() error {{ {TIMED} return m.Unlock(releasing) }}()"),
+    ],
+)
+def test_canceled_release_gets_code_that_starts_a_timeout_at_the_release(release, code):
+    def fixes(release):
+        body = f"{REQUEST_LOCK}{release}\nreturn nil"
+        return [*map(format_fix, lint(caller(body, "func f(r *http.Request) error")))]
+
+    (fix,) = fixes(release)
+    *_, old, new = re.findall("`(.*?)`", fix)
+
+    assert (new, fixes(release.replace(old, new))) == (code, [])
+
+
+def test_deferred_release_gets_no_literal_that_would_unlock_another_lock():
+    body = f"{REQUEST_LOCK}defer m.Unlock(r.Context())\nm = other\nreturn nil"
+
+    findings = lint(caller(body, "func f(r *http.Request) error"))
+
+    (finding,) = (one for one in findings if one.rule == "canceled-release")
+    assert finding.fix.code == ()
+    assert "inside the deferred function" in format_fix(finding)
 
 
 @pytest.mark.parametrize(
