@@ -158,7 +158,9 @@ class Interview(Struct):
             )
         if others := [one for one in self.draft.list_subjects(job) if one not in default]:
             examples = " or ".join(map(brief_name, others[:MAX_ALTERNATIVES]))
-            self.dialog.say(f"To choose which locks get it, add {examples} after the time.")
+            self.dialog.say(
+                f"Optional: to choose which locks get it, add {examples} after the time."
+            )
         names = format_names(list(map(brief_name, default))) if default else "it"
         shown = format_duration(suggested_s) if suggested_s else "skip"
         prompt = f"Report {names} as leaked after how long? [{shown}] "
