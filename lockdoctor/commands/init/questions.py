@@ -327,11 +327,12 @@ def _describe_warnings(choices: Iterable[Choice]) -> tuple[list[str], str]:
     rows: dict[str, str] = {}
     times = set()
     for answer, tables, objection in choices:
+        times.add(time := _format_warning_time(answer))
+        kept = [] if "suspect_after_s" in answer.table else [time]
         for table in tables:
-            rows[brief_name(table.subject)] = ", ".join(format_settings(table.table))
+            rows[brief_name(table.subject)] = ", ".join((*format_settings(table.table), *kept))
         if not tables:
-            rows[brief_name(answer.subject)] = objection or "no change"
-        times.add(_format_warning_time(answer))
+            rows[brief_name(answer.subject)] = objection or (time if kept else "no safe pattern")
     width = max(map(len, rows), default=0)
     lines = [f"  {subject:{width}}  {settings}" for subject, settings in sorted(rows.items())]
     return lines, times.pop() if len(times) == 1 else "as listed"

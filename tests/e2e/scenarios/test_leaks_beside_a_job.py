@@ -116,13 +116,10 @@ def find_step(screen: str, word: str) -> str:
 
 
 def read_logs(screen: str) -> dict[str, Path]:
-    """Return each lock's log. It is in the lock's row, or under the table if that is too wide."""
-    (directory,) = re.findall(r"Logs\sare\sin\s(\S+)\.\s", screen)
+    """Return each lock's log, from the list under the table."""
     listed = dict(re.findall(r"(\d+) +(\S+\.log)", screen.partition("\nLogs  ")[2]))
-    return {
-        lock: Path(directory, row.get("LOG") or listed[row.get("PID") or row["HOLDER"].split()[-1]])
-        for lock, row in read_findings(screen).items()
-    }
+    rows = read_findings(screen)
+    return {lock: Path(listed[row["HOLDER"].split()[-1]]) for lock, row in rows.items()}
 
 
 def test_user_frees_the_leaks_and_is_mailed_the_next_one_but_not_the_job(yard, account):

@@ -80,7 +80,7 @@ class InitAnswers:
             self._subject = next(iter(find_named(question, self._services)), None)
             return self._kind if self._kind in choices else ""
         if "Warn about the next one" in prompt:
-            return self._accept_warnings(question, brackets[1])
+            return self._accept_warnings(question)
         if pattern := re.search(r"Apply this to (\S+)\?", prompt):
             return "n" if self._reaches_others(pattern[1]) else "y"
         if prefix := re.search(
@@ -99,15 +99,15 @@ class InitAnswers:
             return f"{limit_s}s {name}"
         return f"{limit_s}s"
 
-    def _accept_warnings(self, question: str, default: str) -> str:
+    def _accept_warnings(self, question: str) -> str:
         """Press Enter, since a warning harms no neighbor. Skip if no leak guards a job."""
-        rows = re.findall(r'^  (\S+)  +(?:.*suspect_after = "(\w+)"|.*)$', question, re.MULTILINE)
+        rows = re.findall(r'^  (\S+)  +.*(?:suspect_after = "|keep )(\w+)', question, re.MULTILINE)
         named = find_named(question, self._services)
         leaks = [service for service in named if not service.is_leader]
         for service in leaks:
             times = (time for subject, time in rows if fnmatchcase(service.lock, subject))
-            time = next(filter(None, times), default.removeprefix("keep "))
-            self.limits[service.lock] = int(parse_duration(time))
+            if time := next(times, None):  # a pattern in the file may cover the lock already
+                self.limits[service.lock] = int(parse_duration(time))
         self._subject = next(iter(leaks), None)
         return "" if leaks else "s"
 
