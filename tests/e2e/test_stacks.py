@@ -1,15 +1,14 @@
-"""What a real Go holder is doing now: the printed step, and the stacks that it leads to."""
+"""What a real Go holder is doing now: its stacks, from its memory and from pprof."""
 
 import contextlib
 import json
 import re
-import shlex
 import shutil
 import sys
 
 import pytest
 
-from tests.e2e.verdict_table.printed import list_commands, read_findings
+from tests.e2e.verdict_table.printed import read_findings
 from tests.support.commands.scan import run_in_process
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
@@ -33,52 +32,45 @@ def running(binary, etcd_binary, directory):
         (info,) = process.wait_for("started")
         process.wait_for("locked", 6)
         process.wait_for("refused")
-        yield ["scan", "/app/", "--endpoints", server.endpoint, "--pid", str(info["pid"])]
+        yield ["scan", "/app/", "--endpoints", server.endpoint, "--source=."], info
 
 
 def list_stacks(screen):
     """Return the functions of the stacks under each lock's row."""
     blocks = re.findall(r"(?m)^/\w+/(\w+)/1  .*\n((?:  \S.*\n)*)", screen)
+    stacks = {
+        name: re.search(r"(?:In|is in) (.*?\))[.,]", " ".join(text.split()))
+        for name, text in blocks
+    }
     return {
-        name: [re.findall(r"([\w.]+) \(\w+.go:", stack) for stack in block.splitlines()]
-        for name, block in blocks
+        name: re.findall(r"([\w.]+) \(\w+.go:", stack[1]) if stack else []
+        for name, stack in stacks.items()
     }
 
 
-def test_printed_step_shows_each_job_on_a_shared_session_and_no_waiter(
-    etcd_binary, tmp_path, monkeypatch
+@pytest.mark.parametrize("flag", ["pid", "pprof"])
+def test_each_job_on_a_shared_session_has_its_stack_and_no_waiter_has(
+    flag, etcd_binary, tmp_path, monkeypatch
 ):
     monkeypatch.chdir(SOURCES / "jobs")
     monkeypatch.setenv("COLUMNS", "200")
-    with running(build("jobs"), etcd_binary, tmp_path) as scan:
-        first = run_in_process(scan)
-        (step,) = (line for line in list_commands(first["stdout"]) if "--pprof" in line)
-        second = run_in_process(shlex.split(step)[1:])
+    with running(build("jobs"), etcd_binary, tmp_path) as (scan, info):
+        result = run_in_process([*scan, f"--{flag}={info[flag]}", "--all"])
 
-    assert list_stacks(second["stdout"]) == {
-        "stock": [["work", "count"]],
-        "oven": [["work", "bake.func1", "withLock", "bake"]],
-        "cask": [["work", "withLock", "brew"]],
-        "kiln": [["work", "soak"]],
+    screen = result["stdout"]
+    assert list_stacks(screen) == {
+        "stock": ["work", "count"],
+        "oven": ["work", "bake.func1", "withLock", "bake"],
+        "cask": ["work", "withLock", "brew"],
+        "kiln": ["work", "soak"],
         "vault": [],
         "dock": [],
     }
-    assert second["stdout"].count("may be other work of that process") == 1
-    assert "--pprof" not in second["stdout"]
-    assert not re.search(r"(?i)no goroutine|not running|hung", second["stdout"])
-    assert first["status"] == second["status"] == 1
-
-
-def test_program_that_listens_but_lacks_pprof_gets_no_step(etcd_binary, tmp_path):
-    source = shutil.copytree(SOURCES / "jobs", tmp_path / "jobs")
-    code = (source / "main.go").read_text()
-    (source / "main.go").write_text(code.replace('\t_ "net/http/pprof"\n', ""))
-
-    with running(build("jobs", source), etcd_binary, tmp_path) as scan:
-        screen = run_in_process([*scan, "--source", str(source)])["stdout"]
-
-    assert {row["HOLDER"].partition("-")[0] for row in read_findings(screen).values()} == {"jobs"}
+    # A dump does not show which lock a goroutine has.
+    assert screen.count("maybe for other work") == (4 if flag == "pprof" else 0)
     assert "--pprof" not in screen
+    assert not re.search(r"(?i)no goroutine|not running|hung", screen)
+    assert (len(read_findings(screen)), result["status"]) == (6, 1)
 
 
 @pytest.mark.parametrize("flags", [["pprof"], ["pprof", "pid"]], ids=["stacks", "executable"])
@@ -97,14 +89,9 @@ def test_inlined_closures_and_generic_methods_get_their_code_and_stack(
         scan = ["scan", "/plant/", "--endpoints", server.endpoint, "--source=."]
         screen = run_in_process([*scan, *(f"--{it}={info[it]}" for it in flags)])["stdout"]
 
-    assert dict(re.findall(r"(?m)^  /plant/(\w+)/1 +\S+ +(\w+)", screen)) == {
-        "blend": "Blend",
-        "age": "Age",
-        "update": "Update",
-    }
-    assert re.search("Update +has returned without closing its session", screen)
+    assert re.search(r"/plant/update/1 .*\n.*Update .* without closing its session", screen)
     assert list_stacks(screen) == {
-        "blend": [["work", "Blend.func1", "withVat", "Blend"]],
-        "age": [["work", "Age.func1", "withVat", "Age"]],
+        "blend": ["work", "Blend.func1", "withVat", "Blend"],
+        "age": ["work", "Age.func1", "withVat", "Age"],
         "update": [],
     }

@@ -5,7 +5,6 @@ The list is only for display. It is no evidence, so it changes no status, and is
 """
 
 import enum
-import re
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
@@ -22,9 +21,6 @@ MAX_SCAN_PLACES = 4
 
 MAX_STACK_FRAMES = 4
 """How many calls of a stack are shown."""
-
-DEPENDENCY = re.compile(r"@v\d+\.\d+\.\d|/vendor/[^/]+\.[^/]+/")
-"""A module's version, or a vendored import path. Jenkins builds the user's own code in `shop@2`."""
 
 type FunctionId = tuple[str, str, int]
 """A function's file, name and first line. Methods of different types can share the first two."""

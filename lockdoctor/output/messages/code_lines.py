@@ -79,6 +79,8 @@ def state_lines(lock: LockReport | None) -> list[HolderLine]:
     text = describe_holder_state(state)
     if state and state.is_probable_leak:
         text += " The process can no longer call Unlock. A lock for life looks the same."
+    elif state and state.is_possible_hang:
+        text += " It may be hung, or waiting for something slow."
     return [HolderLine(STATE, text)] if text else []
 
 

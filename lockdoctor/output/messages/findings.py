@@ -211,9 +211,15 @@ def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = Fals
         released = "was never released"
         if _has_previous_holds(lock):
             released = f"has not been released for {lower_bound(lock.held_s)}"
-        alive = "" if lock.slow_expiry else f", and {describe_kept_alive_lease(lock, report)}"
+        is_unseen = lock.slow_expiry or _is_only_from_memory(lock)
+        alive = "" if is_unseen else f", and {describe_kept_alive_lease(lock, report)}"
         return f"{brief_title(lock)} {released}{alive}."
     return f"{build_headline(finding, report)}."
+
+
+def _is_only_from_memory(lock: LockReport) -> bool:
+    """Return whether the holder's state made a lock a finding before any keepalive was seen."""
+    return lock.holder_state is not None and not (lock.holder_trace and lock.holder_trace.renewals)
 
 
 def _find_leading_countdown(verdict: Verdict, lock: LockReport) -> NotRenewed | None:
@@ -361,6 +367,8 @@ def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report
     elif lock.slow_expiry:  # no keepalives, so it is not an orphaned lease
         if not (lock.has_own_proof or lock.has_holder_exited):
             yield "It may be a long job."
+    elif _is_only_from_memory(lock):
+        return  # its State line says what it may be
     elif lock.has_own_proof or lock.is_presumed_leader:
         if is_blocking:
             yield _as_sentence(describe_kept_alive_lease(lock, report, with_resets=False))

@@ -1,18 +1,15 @@
 """Say what the holder of a Go mutex is doing: its fact, and its stack."""
 
-import re
 from collections.abc import Sequence
 
+from lockdoctor.core.evidence.go_names import DEPENDENCY, strip_qualifiers
 from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.formatting import format_hold_time, safe, shorten_middle
-from lockdoctor.core.report.code_list import DEPENDENCY, MAX_STACK_FRAMES
+from lockdoctor.core.report.code_list import MAX_STACK_FRAMES
 
 MAX_NAME_WIDTH = 40
 """A function's or file's name comes from the holder's binary, and can have any length."""
-
-_QUALIFIERS = re.compile(r"^(?:[^\[]*/)?[^.]+\.(?:\(.*?\)\.)?")
-"""A function's import path, package and receiver, as in `acme/jobs.(*Queue).Take`."""
 
 _OPENINGS = {
     HolderFact.SESSION_DROPPED: ("Session dropped", ". In"),
@@ -55,6 +52,6 @@ def format_stack(frames: Sequence[Frame]) -> str:
 def _format_frame(frame: Frame) -> str:
     function, place = (
         shorten_middle(safe(name), MAX_NAME_WIDTH)
-        for name in (_QUALIFIERS.sub("", frame.function), frame.place)
+        for name in (strip_qualifiers(frame.function) or frame.function, frame.place)
     )
     return f"{function} ({place})" if place else function

@@ -146,18 +146,18 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
     lists = dict.fromkeys(find_code_list(finding, report).places for finding in findings)
     # Each lock's best place comes before any lock's second.
     places = [place for rank in zip_longest(*lists) for place in rank if place]
+    if len(locks) == 1 and not (is_leak or (state and state.stack)):
+        frames, is_own = find_dump_stack(findings[0], report)
+        if is_own:
+            state = replace(state or HolderState(), stack=frames)
+        else:
+            note = note._replace(dump_stack=frames)
     if state and state.stack:
         # A deep stack is cut before it reaches the function that acquired the lock.
         hidden = select_own_frames(state.stack)[MAX_STACK_FRAMES:]
         places = [place for place in places if any(map(place.has_frame, hidden))][:1]
     elif is_leak:  # only a hang would make these keep the lock, and the drop rules that out
         places = [place for place in places if not place.is_deferred] or places
-    elif len(locks) == 1:
-        frames, is_own = find_dump_stack(findings[0], report)
-        if is_own:
-            state = replace(state or HolderState(), stack=frames)
-        else:
-            note = note._replace(dump_stack=frames)
     if not (places or (state and state.stack)):
         note = note._replace(remarks=(*_list_sentences(findings[0], report), *note.remarks))
     return note._replace(state=state, places=_select_places(places, report))
@@ -171,12 +171,22 @@ def _find_common_state(states: Sequence[HolderState | None]) -> HolderState | No
     return min(known, key=lambda state: state.waited_s)
 
 
-def _select_places(places: Iterable[ListedPlace], report: Report) -> tuple[ListedPlace, ...]:
+def _select_places(places: Sequence[ListedPlace], report: Report) -> tuple[ListedPlace, ...]:
     """Return the first few places, one for each function, with their paths for display."""
     first: dict[tuple[str, str | int], ListedPlace] = {}
     for place in places:
         first.setdefault((place.file, place.function or place.line), place)
-    best = islice(first.values(), MAX_SCAN_PLACES + 1)  # one more shows that some are left out
+    # That `main` created a shared session, and is still running, would be said of all its locks.
+    holders = {place.function for place in places if place.role is Role.HOLDER}
+    useful = (
+        place
+        for place in first.values()
+        if place.role is not Role.TRACED
+        or place.is_finding
+        or not holders
+        or place.function in holders
+    )
+    best = islice(useful, MAX_SCAN_PLACES + 1)  # one more shows that some are left out
     return tuple(replace(place, file=format_path(place.file, report.source_root)) for place in best)
 
 
@@ -194,10 +204,10 @@ def build_finding_note(finding: Finding, report: Report) -> RowNote:
         return RowNote(places=_select_places(code.places, report), remarks=sentences)
     # A fix says more than the fault that it fixes.
     fix = f"needs a fix: {code.fix.partition('. ')[0].removesuffix('.')}"
-    places = (
+    places = [
         replace(place, fact=fix, is_finding=True)
         if code.fix and place.function == code.fixed_function
         else place
         for place in code.places
-    )
+    ]
     return RowNote(places=_select_places(places, report), remarks=sentences, verb="Created in")

@@ -9,22 +9,12 @@ from pathlib import Path, PurePosixPath
 from posixpath import dirname
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodePlace
+from lockdoctor.core.evidence.go_names import DEPENDENCY, simplify_name, strip_qualifiers
 from lockdoctor.core.evidence.process_data import Frame
-from lockdoctor.core.report.code_list import DEPENDENCY
 from lockdoctor.lint.findings import Violation
 from lockdoctor.source.by_lint.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
 _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
-_INLINED_CLOSURE = re.compile(r"(?<!^init)\.(\d+)\b")
-"""
-The `.1` of `Blend.1`: a closure that is nested, or whose function was inlined into a closure.
-
-Go 1.26 puts the callers' names first, and 1.27 does not. Source: closureName in Go's
-cmd/compile/internal/ir/func.go. `init.0` is a package's first `init`, and no closure.
-"""
-
-_TYPE_ARGUMENTS = re.compile(r"\[.*?\](?=\)?[.-]\w|$)")
-"""One list, which can contain brackets. Since Go 1.27, a type and its method can each have one."""
 
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")
 """Marks code that the compiler names itself, such as the initializer of a package variable."""
@@ -101,7 +91,7 @@ class Program:
         return self._own_frames[frame]
 
     def _place_frame(self, frame: Frame) -> CodePlace | None:
-        name, place = _shorten_name(frame.function), self.locate(frame)
+        name, place = strip_qualifiers(frame.function), self.locate(frame)
         if place.file in self.files:
             # The closure of an inlined function has its callers first: `main.serve.func1`.
             start = f".{name}.".rfind(f".{place.function}.")
@@ -267,25 +257,13 @@ def _compare_package(
     return results
 
 
-def _simplify_name(function: str) -> str:
-    """Simplify `example.com/api.(*Server[int]).handle.1` to `(*Server).handle.func1`."""
-    plain = _TYPE_ARGUMENTS.sub("", function).rpartition("/")[2].partition(".")[2]
-    return _INLINED_CLOSURE.sub(r".func\1", plain)
-
-
 def _is_closure(frame: Frame) -> bool:
-    return _CLOSURE.search(_simplify_name(frame.function)) is not None
+    return _CLOSURE.search(simplify_name(frame.function)) is not None
 
 
 def _split_name(function: str) -> list[str]:
     """Split `example.com/api.(*Server[int]).handle` into the names after its package."""
-    return re.findall(r"\w+", _simplify_name(function)) or [""]
-
-
-def _shorten_name(function: str) -> str:
-    """Shorten `example.com/api.(*Server).handle.func1` to `handle.func1`."""
-    # An inlined closure is also named after its callers, as in `main.gowrap1.(*Server).handle.1`.
-    return _simplify_name(function).rpartition(").")[2]
+    return re.findall(r"\w+", simplify_name(function)) or [""]
 
 
 def _number_closure(name: str, line: int, file: FileOutline) -> str:

@@ -7,7 +7,6 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
-from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -109,10 +108,11 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
     assert read_findings(scan).keys() == {*leaks, *jobs}
     if elects:  # a declared job is asked about last, if at all
         assert all(asked == sorted(asked, key=jobs.__contains__) for asked in runs)
-    # The leaks have one bug, so they share its line.
-    (label,) = re.findall(r"^  (\S+) +main.go:\d+ +charge +can", source, re.MULTILINE)
     for leak in leaks:
-        assert fnmatchcase(leak, label.removesuffix(","))
+        # The first indented line after a row is that row's, or one that it shares.
+        assert re.search(
+            rf"^{leak} .*\n(?:/.*\n)*  .*\bcharge \(\S*main.go:\d+\) can", source, re.MULTILINE
+        )
         assert re.search(rf"{leak} (is )?(likely )?(blocking|leaked|suspect)", mails)
     assert [name for name in before if after.get(name) != before[name]] == leaks
     assert leases.startswith(b"found 3 leases")

@@ -90,7 +90,13 @@ def test_neighbors_change_neither_status_nor_steps(row, alone, together):
     assert (",".join(table_statuses(by_itself.stdout)) or "none") == expected, transcript
     status = ",".join(table_statuses(in_company.stdout)) or "none"
     assert status == expected or (row in GAVE_UP_ONCE and status == "suspect"), transcript
-    if by_itself.code and expected != "none":
+    if by_itself.code and expected != "none" and "session leak." in in_company.stdout:
+        # Beside a neighbor's session leak, the steps are for the prefix, or lead to `show`.
+        is_offered = "lockdoctor revoke" in next_steps(by_itself.stdout)
+        is_asked = "lockdoctor revoke" in next_steps(in_company.stdout)
+        has_pointer = "What to do: lockdoctor show" in in_company.stdout
+        assert is_asked == is_offered or (is_offered and has_pointer), transcript
+    elif by_itself.code and expected != "none":
         with_neighbors, without = (
             TRACE_SESSIONS.sub("", next_steps(scan.stdout)) for scan in (in_company, by_itself)
         )

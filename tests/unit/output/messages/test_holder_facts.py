@@ -56,7 +56,8 @@ def test_fact_is_followed_by_its_stack(state, text):
     [
         ("main.run.func1", "run.func1"),
         ("gopkg.in/pool%2ev2.(*Pool[...]).Get", "Get"),
-        ("example.org/jobs.With[go.shape.*example.org/a.B]", "With[go.shape.*example.org/a.B]"),
+        ("example.org/jobs.With[go.shape.*example.org/a.B]", "With"),
+        ("example.org/vats.(*Store[...]).Age[...].1", "Age.func1"),
         ("main.\x1b[2J{0}", "\\x1b[2J{0}"),
     ],
 )

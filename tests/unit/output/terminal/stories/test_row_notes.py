@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import CodePlace
 from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, LogLocation
-from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, StackBasis
+from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, Role, StackBasis
 from lockdoctor.output.html.page import render_overview
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved.holds import Hold, Process, with_holds
 from tests.support.commands.incident import unwrapped
-from tests.support.factories.offers import a_hold, a_leak
+from tests.support.factories.offers import a_hold, a_leak, with_trace
 from tests.support.factories.output import page
 from tests.support.factories.reports import a_report
 
@@ -66,14 +66,17 @@ def test_stack_needs_no_source_and_replaces_places_and_a_dumps_stack():
         (StackBasis.OWN, "In outload.func1 (silo.go:55)."),
         (
             StackBasis.FUNCTION,
-            "Its process is in outload.func1 (silo.go:55), maybe for other work.",
+            (
+                "Its process is in outload.func1 (silo.go:55), maybe for other work."
+                " Acquired in amend (b.go:21)."
+            ),
         ),
     ],
 )
 def test_dumps_stack_says_whether_it_is_the_holders(basis, sentence):
     report = with_code(a_hold("a"), DEFERRED, stacks=(ListedStack(DUMPED, basis),))
 
-    assert notes_of(report) == [f"{sentence} Acquired in amend (b.go:21)."]
+    assert " ".join(notes_of(report)) == sentence
 
 
 def test_deep_stack_skips_libraries_and_still_names_the_function_that_locked():
@@ -100,6 +103,27 @@ def test_list_of_functions_says_whether_it_is_complete(count, ending):
     places = (ListedPlace("b.go", line, f"f{line}") for line in range(count))
 
     assert notes_of(with_code(a_hold("a"), *places))[0].endswith(ending)
+
+
+@pytest.mark.parametrize(("function", "first"), [("main", "Acquired in amend"), ("amend", "amend")])
+def test_running_creator_of_a_session_is_named_only_if_it_also_locks(function, first):
+    creator = ListedPlace("b.go", 9, function, "is still running", Role.TRACED)
+
+    (note,) = notes_of(with_code(a_hold("a"), creator, DEFERRED))
+
+    assert note.partition(" (")[0] == first
+    assert "main" not in note
+
+
+@pytest.mark.parametrize("waiters", [0, 1])
+@pytest.mark.parametrize("renewals", [0, 2])
+def test_one_hung_lock_is_called_kept_alive_only_after_a_keepalive(renewals, waiters):
+    lock = with_trace(a_hold("a", holder_state=HUNG, waiters=waiters), renewals=renewals)
+
+    screen = unwrapped(page(scan_parts(a_report(lock, local_processes=()))))
+
+    assert ("kept alive" in screen) is bool(renewals)
+    assert "It may be hung" in screen
 
 
 def test_lock_over_its_limit_stays_leaked_and_shows_that_it_ran():
