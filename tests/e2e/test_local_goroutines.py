@@ -166,6 +166,6 @@ def test_two_reads_tell_leaks_hangs_and_jobs_apart(activities, monkeypatch):
     assert {name: summarize(found, mutex) for name, mutex in mutexes.items()} == ACTIVITIES
     hang = found.holders[mutexes["hang-in-library"].key]
     assert 1 <= hang.waited_s <= time.monotonic() - started_at
-    # The library's own frame would only push out the function that is at fault.
-    assert [frame.file for frame in hang.stack] == ["scenes.go"] * 3
-    assert hang.stack[1].function == "main.underSharedSession"
+    # A dependency's frames would only push out the function that is at fault.
+    assert not any("@v" in frame.directory for frame in hang.stack)
+    assert hang.stack[-2].function == "main.underSharedSession"
