@@ -15,7 +15,6 @@ session is dropped if:
 Only lease IDs and their states leave this module.
 """
 
-import re
 import struct
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
@@ -27,11 +26,10 @@ from lockdoctor.processes.local.go_heap import SlotState
 from lockdoctor.processes.local.go_memory import MapEntry, count_readers
 from lockdoctor.processes.local.go_process import GoProcess, Goroutine, Stack
 from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
-from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
 
 SWAPPED = "a part of its memory is swapped out"
 
-_SESSION_GOROUTINE = re.compile(CLIENT_PACKAGE + r"/concurrency\.NewSession\.func1$")
+_SESSION_GOROUTINE = "/concurrency.NewSession.func1"
 
 _ID_OFFSET = 16
 """The offset of Session.id. The word before it points to the session's options."""
@@ -110,7 +108,7 @@ class SessionReader:
         goroutine = process.read_goroutine(read_word(waiter))
         # A program's own goroutine can drain a plain KeepAlive, which has no Session to find.
         start = process.describe_start(goroutine)
-        return goroutine if start and _SESSION_GOROUTINE.search(start.function) else None
+        return goroutine if start and start.function.endswith(_SESSION_GOROUTINE) else None
 
     def _search_memory(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
         """Yield a state for each Session, and for each ID that counts and is not on a stack."""
