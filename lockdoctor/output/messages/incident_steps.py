@@ -6,6 +6,8 @@ Each is one command for all the locks. None plans what to free, since `revoke` a
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from lockdoctor.core.model.verdict import SESSION_LEAKS
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
@@ -32,6 +34,21 @@ _MAY_BE_HEALTHY = (RELEASABLE - PROVEN) | {
 
 def list_incident_steps(groups: Sequence[Group], report: Report) -> list[Step]:
     """Return up to four steps. The first may be followed by one for py-spy or jcmd."""
+    steps = _build_steps(groups, report)
+    if len(report.prefixes) > 1 and not all(map(is_short, steps)):
+        # Dozens of prefixes, repeated in each step, would fill the screen.
+        bare = replace(report, user_flags=replace(report.user_flags, prefixes=()))
+        note = f"add the {len(report.prefixes):,} prefixes"
+        steps = [
+            step
+            if is_short(step)
+            else short._replace(note="; ".join(filter(None, (step.note, note))))
+            for step, short in zip(steps, _build_steps(groups, bare), strict=True)
+        ]
+    return list(filter(is_short, steps))
+
+
+def _build_steps(groups: Sequence[Group], report: Report) -> list[Step]:
     prefixes = list_repeated_prefixes(report)
     leaks = has_session_leak(report) or may_be_leaked_sessions(report)
     sessions = end_sessions(report) if has_session_leak(report) else []
@@ -46,7 +63,7 @@ def list_incident_steps(groups: Sequence[Group], report: Report) -> list[Step]:
     if any(_may_be_healthy(lock, group.situation) for group in groups for lock in group.locks):
         command = commands.init_command(prefixes, report.user_flags.for_several_locks())
         steps.append(Step("Declare healthy holds", command, "asks", purpose=Purpose.DECLARE))
-    return [step for step in steps if step and is_short(step)]
+    return list(filter(None, steps))
 
 
 def _may_be_healthy(lock: LockReport, situation: Situation) -> bool:

@@ -236,3 +236,15 @@ def test_alert_names_only_its_own_lock_of_a_stopped_session():
     offer = own_offer(*(with_lease_keys(hold, b"/l/a/7", b"/l/b/7") for hold in holds))
 
     assert offer == ("Free it now", "lockdoctor revoke /l/a")
+
+
+@pytest.mark.parametrize(("prefix_count", "is_repeated"), [(3, True), (45, False)])
+def test_report_on_many_prefixes_says_what_to_run(incident, prefix_count, is_repeated):
+    prefixes = [f"/team-{number}/production/locks/" for number in range(prefix_count)]
+    for prefix in prefixes:
+        incident.lock(f"{prefix}job")
+
+    steps = incident.run(f"scan {' '.join(prefixes)}").partition("\nNext")[2]
+
+    assert [steps.count(f"lockdoctor {name}") for name in ("scan", "revoke", "init")] == [1, 1, 1]
+    assert steps.count(prefixes[-1] if is_repeated else "add the 45 prefixes") == 3
