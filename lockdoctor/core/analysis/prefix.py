@@ -193,6 +193,7 @@ class PrefixAnalyzer:
             blocking_for_s=context.queue.blocking_for_s,
             gave_up_earlier=context.queue.gave_up_earlier,
             max_hold_s=context.thresholds.configured_limit_s,
+            has_own_limit=context.has_own_limit,
             is_running_job=context.is_running_job,
             is_released=is_released,
         )

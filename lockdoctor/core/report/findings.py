@@ -119,6 +119,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """For a leak that earlier runs reported, its `PriorFinding.last_cycle_run`."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
+    has_own_limit: bool = False
+    """Whether that limit is from a [[lock]], or from a command that names the lock."""
     is_running_job: bool = False
     """Whether that limit is from a [[lock]] with the exact name, and not proven to be exceeded."""
     is_released: bool = False

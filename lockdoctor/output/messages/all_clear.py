@@ -1,18 +1,20 @@
 """The first lines of a report that found nothing wrong."""
 
 from collections.abc import Iterator
+from itertools import islice
 
+from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.holds import ReleasedAfter
-from lockdoctor.core.formatting import count, duration, format_hold_time
+from lockdoctor.core.formatting import ALL_FLAG_HINT, count, duration, format_hold_time
 from lockdoctor.core.model.verdict import UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import (
     MAX_NAMED,
     brief_title,
-    join_names,
     join_words,
 )
+from lockdoctor.output.messages.holder_facts import describe_holder_state
 from lockdoctor.output.messages.reasons import RESTART_LOOKS_THE_SAME, explain_verdict
 from lockdoctor.output.messages.summary import is_complete, list_declared_jobs, without_races
 from lockdoctor.output.rows import count_kinds, list_kind_counts
@@ -24,14 +26,18 @@ def state_all_clear(report: Report) -> str:
         return ""
     if any(group.verdict is not VerdictKind.HEALTHY for group in report.cached):
         return ""
-    jobs = set(map(id, list_declared_jobs(report)))
     locks = without_races(report.recognized_groups, report)
-    others = [
-        it for it in locks if it.verdict.kind is not VerdictKind.HEALTHY and id(it) not in jobs
+    unproven = [
+        lock
+        for lock in locks
+        if lock.verdict.kind is not VerdictKind.HEALTHY
+        if not (lock.is_running_job and not lock.verdict.severity)
     ]
     # A lock whose keepalive is not due for minutes may well be the stuck one.
-    if not all(map(_is_excused, others)) or count_covered_locks(others) == report.lock_count:
+    if not all(map(_is_excused, unproven)) or count_covered_locks(unproven) == report.lock_count:
         return ""
+    jobs = set(map(id, list_declared_jobs(report)))
+    others = [lock for lock in unproven if id(lock) not in jobs]
     scanned = join_words(list_kind_counts(count_kinds(report)))
     apart = f", apart from {count_covered_locks(others):,} noted below" if others else ""
     return f"No problems in {scanned}{apart}."
@@ -44,7 +50,7 @@ def _is_excused(lock: LockReport) -> bool:
 
 
 def qualify_all_clear(report: Report) -> Iterator[str]:
-    """Yield why the only lock is healthy, or else the weakest reason of any."""
+    """Yield why the only lock is healthy, or else the weakest reason of any, and other doubts."""
     locks = report.recognized_groups  # empty if the verdicts were cached
     if report.lock_count == 1 and locks and locks[0].verdict.kind is VerdictKind.HEALTHY:
         text = explain_verdict(locks[0].verdict, locks[0], report)
@@ -52,17 +58,31 @@ def qualify_all_clear(report: Report) -> Iterator[str]:
     elif usual := [lock for lock in locks if isinstance(lock.verdict.reason, ReleasedAfter)]:
         holds = count(count_covered_locks(usual), "hold is", "holds are")
         yield f"{holds} no longer than previous ones. {RESTART_LOOKS_THE_SAME}."
+    # A limit excuses a hold, but does not hide that its holder has dropped it or is stuck.
+    stuck = (lock for lock in locks if lock.holder_state and _is_stuck(lock.holder_state))
+    for lock in islice(stuck, MAX_NAMED):
+        yield f"{brief_title(lock)}: {describe_holder_state(lock.holder_state)}"
+
+
+def _is_stuck(state: HolderState) -> bool:
+    return state.is_probable_leak or state.is_possible_hang
 
 
 def describe_declared_jobs(report: Report) -> str:
-    """Name the running jobs, whose rows would otherwise look like findings; "" without any."""
+    """Count the running jobs, whose rows would otherwise look like findings; "" without any."""
     jobs = list_declared_jobs(report)
     if not jobs:
         return ""
     total = count_covered_locks(jobs)
-    names = list(map(_describe_job, jobs[:MAX_NAMED]))
-    listed = join_words(names) if total == len(names) else join_names(names, total)
-    return f"{count(total, 'declared job is', 'declared jobs are')} running: {listed}."
+    example = f"{':' if total == 1 else ', such as'} {_describe_job(jobs[0])}"
+    return f"{count(total, 'declared job is', 'declared jobs are')} running{example}."
+
+
+def count_unknown_keys(report: Report) -> str:
+    """Count the leased keys that an all-clear does not cover; "" without any."""
+    total = report.unclassified.total()
+    kinds = "a lock or a registration" if total == 1 else "locks or registrations"
+    return f"{count(total, 'leased key')} may be {kinds}; {ALL_FLAG_HINT}." if total else ""
 
 
 def _describe_job(lock: LockReport) -> str:

@@ -15,6 +15,7 @@ from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
+from lockdoctor.output.messages.all_clear import state_all_clear
 from lockdoctor.output.messages.block import Block, list_blocks
 from lockdoctor.output.messages.finding_steps import (
     find_limit_time,
@@ -32,6 +33,7 @@ from lockdoctor.output.messages.search_steps import FIND_PROCESS, dump_stacks
 from lockdoctor.output.messages.situations import Situation
 from lockdoctor.output.messages.steps import DEFAULT_WINDOW_S, Step, is_short, rescan_command
 from lockdoctor.output.messages.suggested_commands import Flags
+from lockdoctor.output.messages.summary import list_declared_jobs
 from lockdoctor.output.status import SUSPECT, headline_status
 
 NEXT_USE_WINDOW_S = 300
@@ -50,6 +52,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     if has_several_findings(report):
         return list_incident_steps(group_locks(report), report)
     blocks = list_blocks(report) if blocks is None else blocks
+    is_clear = bool(state_all_clear(report))
     on_keys = [block for block in blocks if block.finding.lock or block.finding.verdict.key]
     if on_keys:
         steps = on_keys[0].steps
@@ -64,12 +67,13 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     else:
         # No key has a finding here, so it is safe to suggest freeing an expiring lock. In the
         # branch above, a reader would take "Free it now" to mean the lock with the finding.
-        steps = [*filter(None, [dump_stacks(report)]), *stopped_holder_steps(report)]
+        dump = None if is_clear else dump_stacks(report)
+        steps = [*filter(None, [dump]), *stopped_holder_steps(report)]
         steps += islice(_steps_without_findings(report), 1)
         others = blocks[0].steps if blocks else []
     # A leak stops growing, and so stops being a finding, soon after its lock is freed. Its sessions
     # remain, and only a note reports them until their process is read.
-    if may_be_leaked_sessions(report):
+    if may_be_leaked_sessions(report) and not (report.user_flags.has_local and is_clear):
         others = [*others, *trace_sessions(report)]
     known = {step.command for step in steps}
     # After a lock's steps, "Find the process" would mean the lock's holder.
@@ -97,8 +101,11 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         isinstance(note, KeysOutside) and note.keys and note.leases != 0 for note in report.notes
     ):
         yield Step("Scan all keys", rescan_command(report, prefixes=[b""]))
-    yield from _steps_until_keepalive(report)
-    yield from _steps_at_limit(report)
+    # An all-clear leaves nothing to wait for if only declared jobs have no verdict yet.
+    jobs = set(map(id, list_declared_jobs(report)))
+    if not (state_all_clear(report) and jobs.issuperset(map(id, report.undetermined))):
+        yield from _steps_until_keepalive(report)
+        yield from _steps_at_limit(report)
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
     if report.unleased_names and not (report.unclassified or report.recognized_groups):
