@@ -46,6 +46,17 @@ def test_fact_and_stack_appear_once_with_their_caution(incident, host, command):
     assert "long job" not in screen
 
 
+@pytest.mark.parametrize("command", ["scan /l/", "show /l/a", "revoke /l/a"])
+def test_each_command_words_the_fact_and_stack_alike_without_source(incident, host, command):
+    start_holder(incident, host)
+    incident.lock("/l/b")
+    host.set_holder_state("/l/a", HUNG)
+
+    screen = unwrapped(incident.run(f"{command} --local", "\n"))
+
+    assert screen.count("Waiting for 14m+ in send (probe.go:45) < preheat (ovens.go:57)") == 1
+
+
 def test_saved_plan_has_neither_the_fact_nor_the_stack(incident, host):
     start_holder(incident, host)
     targets = []
