@@ -96,7 +96,7 @@ def test_printed_steps_end_the_dropped_sessions_and_nothing_else(
         [pid] * LEAKED_SESSIONS,
         LEAKED_SESSIONS + 2 * POOL,
     )
-    assert screen.count("dropped") == 2, screen
+    assert screen.startswith("1 probable leak, 1 long hold and a session leak."), screen
     assert re.findall(r"--pid (\d+)", screen) == [str(pid)]
     assert sorted("dropped" in question for question in lock_questions) == [False, True]
     assert len(session_questions) == 1

@@ -131,7 +131,7 @@ def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
             eventually(lambda: len(cluster.read_leases()) > 2 * DEFAULT_MAX, within_s=60)
             cluster.compact()
             scan = user.paste("lockdoctor scan /my-lock/ --local").stdout
-        if "Not read" in scan:
+        if "no permission" in scan:
             pytest.skip("this user may not read the memory of its other processes")
         assert count_session_goroutines(address) > 2 * 2 * DEFAULT_MAX
         free_lock, end_sessions = revoke_steps(scan)
