@@ -117,14 +117,16 @@ def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
     return [*lines, *(HolderLine(STACK, text) for text in describe_lock_waits(waits))]
 
 
-def find_dump_stack(finding: Finding, report: Report) -> tuple[tuple[Frame, ...], bool]:
-    """Return the best stack that --pprof has for a lock, and whether it is surely the holder's."""
+def find_dump_stack(
+    finding: Finding, report: Report
+) -> tuple[tuple[Frame, ...], StackBasis | None]:
+    """Return the best stack that --pprof has for a lock. One without a basis is in Lock."""
     listed = find_code_list(finding, report)
     waits = list_lock_waits(finding.lock, listed.places, report) if finding.lock else []
     for stack in listed.stacks:
         if stack.basis is StackBasis.FUNCTION or not waits:
-            return tuple(map(_to_frame, stack.frames)), stack.basis is StackBasis.OWN
-    return ((Frame("Lock", ""), *waits[0].frames) if waits else ()), False
+            return tuple(map(_to_frame, stack.frames)), stack.basis
+    return (tuple(waits[0].frames) if waits else ()), None
 
 
 def find_code_list(finding: Finding, report: Report) -> CodeList:

@@ -99,11 +99,6 @@ def group_locks(report: Report, locks: Sequence[LockReport] | None = None) -> li
     return sorted(groups.values(), key=lambda it: (-it.verdict.severity, it.situation.value))
 
 
-def order_locks(report: Report, locks: Sequence[LockReport]) -> list[LockReport]:
-    """Sort some locks as a report's groups do. Within a group, they keep their order."""
-    return [lock for group in group_locks(report, locks) for lock in group.locks]
-
-
 def explain_group(group: Group, report: Report) -> str:
     """Say what is wrong with a group's locks, or what they may be."""
     situation, locks = group

@@ -18,7 +18,13 @@ from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.model.verdict import SESSION_LEAKS
-from lockdoctor.core.report.code_list import MAX_SCAN_PLACES, MAX_STACK_FRAMES, ListedPlace, Role
+from lockdoctor.core.report.code_list import (
+    MAX_SCAN_PLACES,
+    MAX_STACK_FRAMES,
+    ListedPlace,
+    Role,
+    StackBasis,
+)
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
@@ -68,6 +74,8 @@ class RowNote(NamedTuple):
     state: HolderState | None = None
     dump_stack: tuple[Frame, ...] = ()
     """A stack from --pprof that fits the lock, but may be other work of its process."""
+    is_in_lock: bool = False
+    """Whether that stack waits in Lock."""
     places: tuple[ListedPlace, ...] = ()
     remarks: tuple[str, ...] = ()
     verb: str = "Acquired in"
@@ -81,6 +89,8 @@ class RowNote(NamedTuple):
         shown = Counter([_Detail.FRAME, _Detail.NAME])
         if max_lines is None:
             return self._join(shown + Counter(_PRIORITIES))
+        if not self._join(shown):  # better the start of a long remark than no line
+            shown[_Detail.REMARK] = 1
         for detail in _PRIORITIES:
             if len(_wrap(self._join(more := shown + Counter([detail])))) <= max_lines:
                 shown = more
@@ -89,7 +99,8 @@ class RowNote(NamedTuple):
     def _join(self, shown: Counter[_Detail]) -> str:
         sentences = [describe_holder_state(self.state, shown[_Detail.FRAME])]
         if frames := self.dump_stack[: shown[_Detail.FRAME]]:
-            sentences.append(f"Its process is in {format_stack(frames)}, maybe for other work.")
+            where = "waits in Lock <" if self.is_in_lock else "is in"
+            sentences.append(f"Its process {where} {format_stack(frames)}, maybe for other work.")
         sentences += [*self._describe_places(shown), *self.remarks[: shown[_Detail.REMARK]]]
         return " ".join(filter(None, sentences))
 
@@ -147,11 +158,11 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
     # Each lock's best place comes before any lock's second.
     places = [place for rank in zip_longest(*lists) for place in rank if place]
     if len(locks) == 1 and not (is_leak or (state and state.stack)):
-        frames, is_own = find_dump_stack(findings[0], report)
-        if is_own:
+        frames, basis = find_dump_stack(findings[0], report)
+        if basis is StackBasis.OWN:
             state = replace(state or HolderState(), stack=frames)
         else:
-            note = note._replace(dump_stack=frames)
+            note = note._replace(dump_stack=frames, is_in_lock=bool(frames) and not basis)
     if state and state.stack:
         # A deep stack is cut before it reaches the function that acquired the lock.
         hidden = select_own_frames(state.stack)[MAX_STACK_FRAMES:]
@@ -159,7 +170,7 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
     elif is_leak:  # only a hang would make these keep the lock, and the drop rules that out
         places = [place for place in places if not place.is_deferred] or places
     if not (places or (state and state.stack)):
-        note = note._replace(remarks=(*_list_sentences(findings[0], report), *note.remarks))
+        note = note._replace(remarks=(*note.remarks, *_list_sentences(findings[0], report)))
     return note._replace(state=state, places=_select_places(places, report))
 
 

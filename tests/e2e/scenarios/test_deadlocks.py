@@ -64,7 +64,9 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_both(
         show = f"lockdoctor show {rings[2][0].decode()} --endpoints {etcd.endpoint} {profiles}"
 
         with_stack = re.findall(
-            r"^(\S+) +deadlock .*\n  Lock < nest \(leaks.go:", stacks, re.MULTILINE
+            r"^(\S+) +deadlock .*\n  Its process waits in Lock < nest \(leaks.go:",
+            stacks,
+            re.MULTILINE,
         )
         assert sorted(with_stack) == [name.decode() for name in rings[2]]
         assert re.search(

@@ -52,7 +52,7 @@ def test_each_deadlocked_job_of_one_process_is_shown_for_its_own_lock():
         f"1 goroutine waits in Lock there, for 10m+. {HOW_TO_READ}",
     ]
     assert stacks(report, b"/my-lock/b")[0].startswith("Lock < crew (main.go:30) < planVessel")
-    assert "planVessel (main.go:61)" in page(scan_parts(report, View()))
+    assert "waits in Lock < crew (main.go:30) < planVessel" in page(scan_parts(report, View()))
 
 
 @pytest.mark.parametrize(("held_lines", "shown"), [(range(40, 50), 1), (range(0), 2)])

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.holder_state import MIN_HANG_S, HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.report.findings import SessionWaits
-from lockdoctor.output.messages.groups import group_locks, order_locks, summarize_findings
+from lockdoctor.output.messages.groups import group_locks, summarize_findings
 from lockdoctor.output.messages.holder_facts import describe_holder_state, format_stack
 from lockdoctor.output.messages.situations import Situation
 from tests.support.factories.offers import HOLDS_BY_SITUATION, a_hold
@@ -111,7 +111,7 @@ def test_leaks_come_first_and_holds_that_ran_last():
     locks = [a_hold(name, holder_state=state) for name, state in states.items()]
     report = a_report(*locks, session_verdicts=(leaked_sessions(),))
 
-    names = [lock.lock.name for lock in order_locks(report, locks)]
+    names = [lock.lock.name for group in group_locks(report) for lock in group.locks]
 
     assert names == [b"/l/mutex", b"/l/session", b"/l/hung", b"/l/plain", b"/l/ran"]
     assert summarize_findings(group_locks(report), report) == (

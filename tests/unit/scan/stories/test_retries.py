@@ -43,7 +43,7 @@ def test_worker_that_retries_a_leaked_lock_keeps_its_own(incident, timeout_s, pa
     (step,) = revoke_steps(screen)
     incident.run(f"{step} --yes --how release --no-history")
 
-    assert re.search("l/orders: Its session .* for /l/stock", screen)
+    assert re.search(r"l/orders .*\n  Its session .* for /l/stock", screen)
     assert f"/l/orders/{worker:x}" in keys_of(incident)
     assert f"/l/stock/{leaker:x}" not in keys_of(incident)
 

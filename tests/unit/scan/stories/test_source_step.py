@@ -58,6 +58,7 @@ def test_lost_python_lock_gets_its_code(incident, jobs):
     screen = incident.run("scan /locks/ --source . --window 40s")
 
     assert "lost" in screen
-    assert sorted(re.findall(r" +jobs.py:\d+ +(\w+)", screen)) == sorted(jobs.values())
+    place = r"(\w+) \(jobs.py:\d+\)" if len(jobs) > 1 else r" +jobs.py:\d+ +(\w+)"
+    assert sorted(re.findall(place, screen)) == sorted(jobs.values())
     assert "Session" not in screen
     assert "keeps the lock" not in screen

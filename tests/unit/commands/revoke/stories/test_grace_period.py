@@ -245,7 +245,7 @@ def test_report_with_several_findings_says_which_hold_has_waited(incident, flags
 
     page = re.sub("<[^>]*>", "", Path("report.html").read_text())
     assert revoke_steps(screen) == ["lockdoctor revoke --prefix /v/"]
-    assert f"v/orders: {CAUTION}" in unwrapped(screen)
+    assert re.search(rf"v/orders .*\n  .*{CAUTION}", screen)
     assert "lockdoctor revoke /v/orders" in page
 
 

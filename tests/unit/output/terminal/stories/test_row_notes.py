@@ -13,6 +13,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess, LogLocati
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, Role, StackBasis
 from lockdoctor.output.html.page import render_overview
 from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.row_notes import RowNote, fit_notes
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved.holds import Hold, Process, with_holds
@@ -124,6 +125,15 @@ def test_one_hung_lock_is_called_kept_alive_only_after_a_keepalive(renewals, wai
 
     assert ("kept alive" in screen) is bool(renewals)
     assert "It may be hung" in screen
+
+
+def test_long_remark_is_cut_to_its_line():
+    notes = [RowNote(remarks=(f"Remark {number} " + "goes on " * 20,)) for number in range(3)]
+
+    texts = fit_notes(notes, max_lines=4)
+
+    assert [text.endswith("…") for text in texts] == [False, True, True]
+    assert all(text.startswith("Remark") for text in texts)
 
 
 def test_lock_over_its_limit_stays_leaked_and_shows_that_it_ran():
