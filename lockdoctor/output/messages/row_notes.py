@@ -87,8 +87,9 @@ class RowNote(NamedTuple):
     def describe(self, max_lines: int | None = None) -> str:
         """Return as much of the note as fits in some lines, by default all of it."""
         shown = Counter([_Detail.FRAME, _Detail.NAME])
-        if max_lines is None:
-            return self._join(shown + Counter(_PRIORITIES))
+        whole = self._join(shown + Counter(_PRIORITIES))
+        if max_lines is None or len(_wrap(whole)) <= max_lines:
+            return whole
         if not self._join(shown):  # better the start of a long remark than no line
             shown[_Detail.REMARK] = 1
         for detail in _PRIORITIES:
