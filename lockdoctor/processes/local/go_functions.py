@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import BinaryIO, NamedTuple, Self
 
+from lockdoctor.core.evidence.go_names import TYPE_ARGUMENTS
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.processes.local.go_binary import DAMAGE_ERRORS, GoImage
 from lockdoctor.processes.local.words import WORD_BYTES
@@ -24,7 +25,6 @@ _INLINED_CALL = struct.Struct("<B3xii4x")
 _STACK_OBJECT = struct.Struct("<ii8x")
 """The offset and size in a stackObjectRecord. Source: runtime/stack.go."""
 _STRING = re.compile(rb"[^\0]{0,4096}")
-_TYPE_ARGUMENTS = re.compile(r"\[.*\]")
 _MAX_FUNCTIONS = 2_000_000
 _MAX_INLINING_DEPTH = 100
 
@@ -95,7 +95,7 @@ class FunctionTable:
 
     def read_name(self, offset: int) -> str:
         """Return a function's name as Go prints it, which is without its type arguments."""
-        return _TYPE_ARGUMENTS.sub("[...]", self._read_string(self.names + offset))
+        return TYPE_ARGUMENTS.sub("[...]", self._read_string(self.names + offset))
 
     def read_frame_bytes(self, function: Function, address: int) -> int:
         """Return the size of a function's frame at an address, without the return address."""
