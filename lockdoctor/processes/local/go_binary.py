@@ -42,6 +42,10 @@ _SEGMENT = struct.Struct("<I4xQQ8xQ16x")
 _STRUCT_FIELD = struct.Struct("<QQQ")
 """The name's address, the type's, and the offset in a StructField. Source: internal/abi/type.go."""
 
+_STRUCT_TYPE = struct.Struct("<23xB32xQ")
+"""The kind, and the address of the first field, in a StructType."""
+_KIND_MASK, _STRUCT_KIND = 0x1F, 25
+
 _MODULE = re.compile(rb"\n(?:mod|dep)\t([^\t\n]+)\t")
 """A module in the text that `go version -m` prints, which follows the version."""
 
@@ -170,6 +174,14 @@ class GoImage:
                 step = _STRUCT_FIELD.size
                 if fields := dict(self._read_fields(at, step)):
                     yield dict(self._read_fields(at - step, -step)) | fields
+
+    def read_field_names(self, type_address: int) -> set[str]:
+        """Return the fields of a struct, given its type descriptor; none for other types."""
+        with suppress(*DAMAGE_ERRORS):
+            kind, first = _STRUCT_TYPE.unpack_from(self.data, self.find_offset(type_address))
+            if kind & _KIND_MASK == _STRUCT_KIND:
+                return set(dict(self._read_fields(self.find_offset(first), _STRUCT_FIELD.size)))
+        return set()
 
     def _read_fields(self, at: int, step: int) -> Iterator[tuple[str, Field]]:
         """Yield fields up to the end of their array. Its neighbors are not pairs of pointers."""

@@ -53,8 +53,10 @@ class SlotState(Enum):
     FREE = auto()
     STACK = auto()
     """The address is in a goroutine's stack, or in a former one."""
+    OUTSIDE = auto()
+    """The address is not in the heap."""
     UNKNOWN = auto()
-    """The address is outside the heap, or its span kept changing."""
+    """Its span kept changing."""
 
 
 class Slot(NamedTuple):
@@ -184,7 +186,7 @@ class GoHeap:
         """Return the slots of an address's span, or the state of its whole page."""
         memory, program = self._memory, self._program
         if not (span_address := _find_span(memory, program, self._arena_index, address)):
-            return SlotState.UNKNOWN
+            return SlotState.OUTSIDE
         for _ in range(_MAX_READS):
             span = _read_span(memory, program, span_address)
             if span.has_released(address):

@@ -13,7 +13,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import ARENA_BYTES, GoHeap
+from lockdoctor.processes.local.go_heap import ARENA_BYTES, GoHeap, Slot
 from lockdoctor.processes.local.go_program import Call, GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.words import WORD_BYTES
@@ -142,6 +142,8 @@ class GoProcess:
         """
         self.memory, self.program, self._until = memory, program, until
         self._relocation = program.find_relocation(memory)
+        shift = self._relocation
+        self.globals = [range(part.start + shift, part.stop + shift) for part in program.globals]
         self._list_at, main = self._find_goroutine_list()
         self.heap = GoHeap.find(memory, program, self._read_variables(), main)
 
@@ -151,9 +153,7 @@ class GoProcess:
             raise ProcessReadError(OUT_OF_TIME)
 
     def _read_variables(self) -> Iterator[tuple[int, bytes]]:
-        shift = self._relocation
-        sections = (range(part.start + shift, part.stop + shift) for part in self.program.globals)
-        for piece in self.memory.chunks(sections):
+        for piece in self.memory.chunks(self.globals):
             self.check_time()
             yield piece
 
@@ -184,6 +184,10 @@ class GoProcess:
 
     def read_goroutine(self, address: int) -> Goroutine:
         return Goroutine(address, *self.program.goroutine.read(self.memory, address))
+
+    def is_processor(self, slot: Slot) -> bool:
+        """Return whether an object is a runtime.p. Since Go 1.22, it starts with its type."""
+        return self.program.is_processor_type(self.memory.read_word(slot.start) - self._relocation)
 
     def describe_start(self, goroutine: Goroutine) -> Call | None:
         """Return a goroutine's first function."""

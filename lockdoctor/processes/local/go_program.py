@@ -28,8 +28,8 @@ _SESSION_START = frozendict(client=0, opts=8, id=16)
 _OPTIONS_START = frozendict(ttl=0, leaseID=8)
 """The first fields of the sessionOptions that `opts` points to."""
 
-_GLOBALS = ("data", "edata"), ("bss", "ebss"), ("noptrbss", "enoptrbss")
-"""The moduledata's bounds of the sections with the runtime's variables."""
+_GLOBAL_SECTIONS = "bss", "noptrbss", "data", "noptrdata"
+"""The moduledata's names for the sections with global variables."""
 
 
 class Record(NamedTuple):
@@ -82,6 +82,7 @@ class GoProgram:
         self._own_roots = {"main", *(module.partition("/")[0] for module in build.modules)}
         self.describe_call = cache(self._describe_call)
         self.find_pointers = cache(self._find_pointers)
+        self.is_processor_type = cache(self._is_processor_type)
         try:
             self._image = GoImage(file)
             self._read_module()
@@ -109,7 +110,9 @@ class GoProgram:
         module = self._header_pointer - fields["pcHeader"].offset
         self._text = read(module, "text")
         self._function_data = image.find_offset(read(module, "gofunc"))
-        self.globals = [range(read(module, start), read(module, end)) for start, end in _GLOBALS]
+        self.globals = [
+            range(read(module, name), read(module, f"e{name}")) for name in _GLOBAL_SECTIONS
+        ]
         types = image.find_offset(read(module, "types"))
         self._types = range(types, types + read(module, "etypes") - read(module, "types"))
         # The number for a wrapper differs between releases, and the linker gives it to this one.
@@ -201,6 +204,10 @@ class GoProgram:
             return self._table.read_pointers(function, address, self._function_data)
         except DAMAGE_ERRORS:
             return FramePointers((), ())
+
+    def _is_processor_type(self, address: int) -> bool:
+        """Return whether this is the type descriptor of runtime.p."""
+        return {"runqhead", "mcache"} <= self._image.read_field_names(address)
 
     def _is_application(self, function: str) -> bool:
         # The standard library's paths have no domain, but neither has a module named `orders`.

@@ -8,8 +8,8 @@ session is dropped if:
 
 1. NewSession's goroutine runs for the lease. It starts after the Session is made.
 2. After that, all writable memory has no Session with the lease's ID, except in freed slots.
-3. Nor is the ID outside the heap, in an object that survived the last collection, or in a frame of
-   the program's. Newer objects do not count, since every keepalive's request and reply has the ID.
+3. Nor is the ID in a global variable, in an object that survived the last collection, or in one of
+   the program's frames. Newer objects do not count, since every keepalive's reply has the ID.
 4. After that, the same goroutine still runs. It would have ended with Close or Orphan.
 
 Only lease IDs and their states leave this module.
@@ -41,9 +41,6 @@ _SEARCH_COUNT = 2
 How many searches must miss a Session and its ID. A value can move, with a stack or a slice, from
 memory that the search has yet to read to memory that it has passed.
 """
-
-_MAY_HAVE_SURVIVED = frozenset({SlotState.SURVIVOR, SlotState.UNSWEPT, SlotState.UNKNOWN})
-"""Where an ID counts. UNKNOWN covers the global variables, and the memory of C code."""
 
 
 class SessionReader:
@@ -123,8 +120,19 @@ class SessionReader:
                     continue
                 if state := self._judge_session(at - _ID_OFFSET, lease):
                     yield lease, state
-                if self._heap.read_slot(at).state in _MAY_HAVE_SURVIVED:
+                if self._may_be_in_use(at):
                     yield lease, SessionState.ID_KEPT
+
+    def _may_be_in_use(self, address: int) -> bool:
+        """Return whether an ID is in a global variable, or in an object that may have survived."""
+        # Every keepalive passes the ID through the CPU's registers. So it lingers where those are
+        # saved: on the stacks of threads, and since Go 1.26 in the scheduler's processors.
+        slot = self._heap.read_slot(address)
+        if slot.state is SlotState.OUTSIDE:
+            return any(address in section for section in self._process.globals)
+        if slot.state in (SlotState.SURVIVOR, SlotState.UNSWEPT):
+            return not self._process.is_processor(slot)
+        return slot.state is SlotState.UNKNOWN
 
     def _search_stacks(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
         for goroutine in self._process.list_goroutines():

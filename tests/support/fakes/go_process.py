@@ -28,6 +28,7 @@ GENERATION = 10
 
 CLIENT = "go.etcd.io/etcd/client/v3"
 NEW_SESSION = f"{CLIENT}/concurrency.NewSession.func1"
+PROCESSOR_TYPE = 0x90_0000
 FRAME_BYTES = 64
 """The size of each function's frame. Its arguments take another 16 bytes."""
 
@@ -93,6 +94,9 @@ class FakeGoProgram:
         is_plumbing = name.startswith(("runtime.", CLIENT))
         frames = (Frame(name, "main.go:1"),)
         return Call(name, FRAME_BYTES, 16, frames, is_plumbing, name.startswith("main."))
+
+    def is_processor_type(self, address):
+        return address == PROCESSOR_TYPE
 
     def find_pointers(self, _return_address):
         """The first word of each frame is a live pointer."""

@@ -124,8 +124,8 @@ def test_span_that_is_swept_during_a_read_is_read_again(sweep_count, state):
 
 
 @pytest.mark.parametrize("address", [0, GLOBALS, 0xC0_0200_0000, (1 << 64) - 1])
-def test_address_outside_any_span_is_unknown(address):
-    assert find_heap(FakeGoMemory()).read_slot(address) == UNKNOWN
+def test_address_without_a_span_is_outside_the_heap(address):
+    assert find_heap(FakeGoMemory()).read_slot(address) == Slot(SlotState.OUTSIDE)
 
 
 @pytest.mark.parametrize(("actual", "assumed"), [(21, 27), (27, 21)])

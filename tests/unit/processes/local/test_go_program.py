@@ -21,6 +21,7 @@ SESSION = {"client": 0, "opts": 8, "id": 16, "ctx": 24, "cancel": 40, "donec": 4
 OPTIONS = {"ttl": 0, "leaseID": 8, "ctx": 16}
 MODULE = (
     "pcHeader funcnametab pclntable text gofunc types etypes data edata bss ebss noptrbss enoptrbss"
+    " noptrdata enoptrdata"
 )
 RUNTIME = (
     MODULE,
@@ -102,8 +103,8 @@ def make_binary(
     data += b"\xff" * 24
     table = LOAD_ADDRESS + len(data)
     data += make_function_table(functions, lines)
-    module = (table, table + 72, table, TEXT, table, word_type, table, *[table] * 6)
-    return bytes(data + struct.pack("<13Q", *module))
+    module = (table, table + 72, table, TEXT, table, word_type, table, *[table] * 8)
+    return bytes(data + struct.pack("<15Q", *module))
 
 
 @pytest.fixture

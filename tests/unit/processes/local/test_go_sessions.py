@@ -18,6 +18,7 @@ from tests.support.fakes.go_process import (
     GENERATION,
     GLOBALS,
     NEW_SESSION,
+    PROCESSOR_TYPE,
     FakeGoMemory,
     FakeKeepAlive,
 )
@@ -25,7 +26,7 @@ from tests.support.fakes.go_process import (
 LEASE = 0x694D_A2AF_2190_1807
 
 KEPT, TOO_NEW, ID_KEPT, NOT_KNOWN, DROPPED = SessionState
-SURVIVOR, NEW, UNSWEPT, FREE, STACK, UNKNOWN = SlotState
+SURVIVOR, NEW, UNSWEPT, FREE, STACK, _, UNKNOWN = SlotState
 
 
 class Process(FakeGoMemory):
@@ -252,6 +253,16 @@ def test_id_counts_in_a_global_variable_with_an_initial_value():
     process.put(GLOBALS, LEASE)
 
     assert process.read_state() is ID_KEPT
+
+
+@pytest.mark.parametrize("place", ["thread's stack", "processor"])
+def test_id_does_not_count_where_registers_are_saved(place):
+    process = Process()
+    processor = process.allocate(16384)
+    process.put(processor, PROCESSOR_TYPE)
+    process.put(processor + 64 if place == "processor" else GLOBALS + (1 << 20), LEASE)
+
+    assert process.read_state() is DROPPED
 
 
 def test_id_counts_in_an_object_that_was_new_when_the_search_began():
