@@ -50,6 +50,12 @@ class Draft(Struct):
     """The skipped locks. One may be a leak, which no pattern may silence."""
     called_leaks: set[bytes] = field(default_factory=set)
 
+    @property
+    def declared_jobs(self) -> set[bytes]:
+        """The locks that this run has given a limit by name, which wins over any pattern."""
+        limited = (table for table in self.tables if "max_hold_s" in table.table)
+        return {table.subject for table in limited if table.scope is Scope.NAME and table.doubt}
+
     def add(self, chosen: Sequence[Family]) -> None:
         """Add the tables for one answer, in place of the proposals that they cover."""
         self.tables = [*self.list_other_tables(chosen[0]), *chosen]
@@ -166,7 +172,7 @@ class Draft(Struct):
         policy = self.build_policy(self.tables)
         held = (lock for family in self.survey.families for lock in family.held)
         suspects = {lock.lock.name for lock in held if lock.leak and lock is not job.suspect}
-        leaks = suspects.union(self.survey.freed, self.called_leaks)
+        leaks = (suspects - self.declared_jobs).union(self.survey.freed, self.called_leaks)
         for name in filter(compile_name_pattern(job.subject).fullmatch, self.survey.seen):
             after_s = policy.thresholds_for(name).suspect_after_s
             has_warning = after_s not in {DEFAULT_SUSPECT_AFTER_S, math.inf}

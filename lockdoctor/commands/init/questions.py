@@ -272,6 +272,7 @@ class Interview(Struct):
                 return False
             locks = []
         known = {one.subject for one in asked if len(asked) == 1 or not one.held}
+        known |= self.draft.declared_jobs
         matches = find_matches(wider, locks, known, self.draft.survey, policy)
         say(*describe_matches(wider, matches))
         if declares_locks:

@@ -273,7 +273,7 @@ def leak_beside_jobs(incident, jobs):
     incident.cluster.clock.advance(60)
 
 
-@pytest.mark.parametrize(("about_job", "more"), [("\n", []), ("j\n10h\n", ["/g/t-2"])])
+@pytest.mark.parametrize(("about_job", "more"), [("\n", []), ("j\n10h /g/t-2\n", ["/g/t-2"])])
 def test_default_is_only_the_hold_that_the_question_named(incident, about_job, more):
     leak_beside_jobs(incident, ["/g/t-2"])
     keys = keys_of(incident)

@@ -123,7 +123,8 @@ def test_incident_needs_two_answers_for_a_job_one_for_a_leader_and_one_for_all_l
 
     assert list_warnings(screen) == [(pattern, "2m") for pattern in patterns]
     assert tables() == {
-        **dict.fromkeys(jobs, JOB),
+        # Once no other lock of its family is in doubt, a job's limit is for the family.
+        **{name.replace("42", "*"): JOB for name in jobs},
         **dict.fromkeys(leaders, LEADER),
         **dict.fromkeys(patterns, WARNING),
     }
