@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from lockdoctor.core.evidence.go_names import DEPENDENCY, strip_qualifiers
+from lockdoctor.core.evidence.go_names import strip_qualifiers
 from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.formatting import format_hold_time, safe, shorten_middle
@@ -32,16 +32,11 @@ def describe_holder_state(state: HolderState | None, max_frames: int = MAX_STACK
         return ""
     fact, link = _OPENINGS[state.fact]
     text = fact.format(format_hold_time(state.waited_s))
-    if frames := select_own_frames(state.stack)[:max_frames]:
+    if frames := state.stack[:max_frames]:
         text += f"{link} {format_stack(frames)}"
     if state.has_running_children:
         text += ", but goroutines that it started are running"
     return f"{text}." if text else ""
-
-
-def select_own_frames(stack: Sequence[Frame]) -> Sequence[Frame]:
-    """Drop the calls in libraries, such as a database driver, if the program's own remain."""
-    return [frame for frame in stack if not DEPENDENCY.search(frame.directory)] or stack
 
 
 def format_stack(frames: Sequence[Frame]) -> str:

@@ -38,7 +38,6 @@ from lockdoctor.output.messages.code_lines import (
 from lockdoctor.output.messages.holder_facts import (
     describe_holder_state,
     format_stack,
-    select_own_frames,
 )
 from lockdoctor.output.rows import MAX_ROWS
 
@@ -166,7 +165,7 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
             note = note._replace(dump_stack=frames, is_in_lock=bool(frames) and not basis)
     if state and state.stack:
         # A deep stack is cut before it reaches the function that acquired the lock.
-        hidden = select_own_frames(state.stack)[MAX_STACK_FRAMES:]
+        hidden = state.stack[MAX_STACK_FRAMES:]
         places = [place for place in places if any(map(place.has_frame, hidden))][:1]
     elif is_leak:  # only a hang would make these keep the lock, and the drop rules that out
         places = [place for place in places if not place.is_deferred] or places

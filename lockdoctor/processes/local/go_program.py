@@ -7,6 +7,7 @@ from functools import cache
 from operator import itemgetter
 from typing import BinaryIO, NamedTuple, Self
 
+from lockdoctor.core.evidence.go_names import DEPENDENCY
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local import go_layouts
@@ -19,8 +20,6 @@ from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
 _PLUMBING = re.compile(
     rf"^runtime[./]|^internal/|google\.golang\.org/grpc[./]|{CLIENT_PACKAGE}[./]"
 )
-_DEPENDENCY = re.compile(r"@v\d|(?:^|/)vendor/")
-"""The directory of a module from the module cache, or of a vendored one."""
 
 _SESSION_START = frozendict(client=0, opts=8, id=16)
 """The first fields of a Session in clients 3.3 to 3.7, with their offsets."""
@@ -220,4 +219,5 @@ class GoProgram:
         frames = [
             frame for call in calls for frame in call.frames if self._is_application(frame.function)
         ]
-        return tuple([f for f in frames if not _DEPENDENCY.search(f.directory)] or frames)
+        own = [frame for frame in frames if not DEPENDENCY.search(frame.directory)]
+        return tuple(own or frames)

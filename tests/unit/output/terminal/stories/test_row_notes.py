@@ -80,10 +80,9 @@ def test_dumps_stack_says_whether_it_is_the_holders(basis, sentence):
     assert " ".join(notes_of(report)) == sentence
 
 
-def test_deep_stack_skips_libraries_and_still_names_the_function_that_locked():
-    driver = [Frame("example.org/db.Query", "db.go:7", "/go/pkg/mod/example.org/db@v1.2.3")] * 5
+def test_deep_stack_still_names_the_function_that_locked():
     calls = [Frame(f"main.f{depth}", f"f.go:{depth}") for depth in range(1, 6)]
-    state = replace(HUNG, stack=(*driver, *calls, Frame("main.amend", "b.go:25")))
+    state = replace(HUNG, stack=(*calls, Frame("main.amend", "b.go:25")))
     caller = replace(DEFERRED, function_lines=range(20, 30))
 
     note = " ".join(notes_of(with_code(a_hold("a", holder_state=state), LEAKS, caller)))
