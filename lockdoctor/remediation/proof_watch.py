@@ -36,7 +36,7 @@ class ProofWatch:
         await self._watch.catch_up(revision)
         return not (self._watch.gap or target.lease_id in self._watch.used_at)
 
-    async def aclose(self) -> None:
+    async def close(self) -> None:
         """Stop watching."""
         if self._watch:
             await self._watch.close()
