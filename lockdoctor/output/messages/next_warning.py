@@ -32,6 +32,8 @@ def time_to_warning_s(lock: LockReport) -> float:
     This applies to a suspect that has not been held long enough for a warning yet. It also applies
     to a hold that is still within its limit, if waiters have given up on it.
     """
+    if lock.has_finding:  # a young suspect in a deadlock, for example, raises an alert already
+        return math.inf
     if warns := first_evidence(lock.verdicts, WarnsAfter):
         return warns.after_s - lock.held_s
     if is_young_suspect(lock):

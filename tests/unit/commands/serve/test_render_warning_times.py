@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.holds import WarnsAfter
 from tests.support.factories.checks import a_suspect
 from tests.support.factories.reports import a_report
+from tests.support.scan.cycles import scan_cycle
 
 
 def warning_after(name, after_s, *, held_s):
@@ -28,3 +29,19 @@ def test_note_and_family_row_give_the_first_warning_and_only_count_the_rest(site
     assert notes == [(urgent, "4m", "1 more lock is suspect.")]
     family, *locks = re.findall(r"<small>warns in (\w+)", page)
     assert (family, sorted(locks)) == ("4m", ["4m", "50m"])
+
+
+@pytest.mark.parametrize("names", [(b"/bins/1", b"/bins/2"), (b"/bins", b"/orders")])
+def test_lock_that_already_has_a_finding_gets_no_warning_time(site, names):
+    deadlock = scan_cycle(names)
+    suspect = warning_after(b"/young", 3600.0, held_s=600.0)
+    locks = (
+        replace(lock, verdicts=(lock.verdict, suspect.verdict)) for lock in deadlock.lock_groups
+    )
+    site.show(replace(deadlock, lock_groups=(*locks, suspect)))
+
+    page = site.get("/").text
+
+    assert "<strong>CRITICAL" in page
+    assert re.findall(r"<small>warns in (\w+)", page) == ["50m"]
+    assert "warns in" not in site.get(f"/locks/?name={names[0].decode()}").text
