@@ -49,6 +49,7 @@ _KIND_MASK, _STRUCT_KIND = 0x1F, 25
 _MODULE = re.compile(rb"\n(?:mod|dep)\t([^\t\n]+)\t")
 """A module in the text that `go version -m` prints, which follows the version."""
 
+_MAX_FIELDS = 200
 _MAX_BUILD_INFO_BYTES = 1 << 18
 
 
@@ -172,8 +173,11 @@ class GoImage:
         for name_at in self.find_all(bytes([0, len(field_name)]) + field_name.encode(), within):
             for at in self.find_pointers(name_at, within):
                 step = _STRUCT_FIELD.size
-                if fields := dict(self._read_fields(at, step)):
-                    yield dict(self._read_fields(at - step, -step)) | fields
+                fields = dict(self._read_fields(at - step, -step))
+                fields.update(self._read_fields(at, step))
+                # The relocations of a PIE have the same pointers, but none has the offset 0.
+                if field_name in fields and not min(fields.values()).offset:
+                    yield fields
 
     def read_field_names(self, type_address: int) -> set[str]:
         """Return the fields of a struct, given its type descriptor; none for other types."""
@@ -186,7 +190,7 @@ class GoImage:
     def _read_fields(self, at: int, step: int) -> Iterator[tuple[str, Field]]:
         """Yield fields up to the end of their array. Its neighbors are not pairs of pointers."""
         with suppress(*DAMAGE_ERRORS):
-            while True:
+            for _ in range(_MAX_FIELDS):
                 name, kind, offset = _STRUCT_FIELD.unpack_from(self.data, at)
                 if not name or not kind or offset >> 32:
                     return

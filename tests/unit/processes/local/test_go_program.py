@@ -96,6 +96,8 @@ def make_binary(
     for name in sorted({name for fields in structs for name in fields}):
         addresses[name] = LOAD_ADDRESS + len(data)
         data += bytes([0, len(name)]) + name.encode()
+    for address in addresses.values():  # the relocations of a PIE: place, kind and value
+        data += struct.pack("<3Q", word_type, 8, address)
     for fields in structs:
         data += b"\xff" * 24
         for name, offset in fields.items():
