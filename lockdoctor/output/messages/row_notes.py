@@ -167,8 +167,9 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
         # A deep stack is cut before it reaches the function that acquired the lock.
         hidden = state.stack[MAX_STACK_FRAMES:]
         places = [place for place in places if any(map(place.has_frame, hidden))][:1]
-    elif is_leak:  # only a hang would make these keep the lock, and the drop rules that out
-        places = [place for place in places if not place.is_deferred] or places
+    elif is_leak and any(place.is_finding for place in places):
+        # The drop rules out a hang. Without a finding, one of these may return before its `defer`.
+        places = [place for place in places if not place.is_deferred]
     if not (places or (state and state.stack)):
         note = note._replace(remarks=(*note.remarks, *_list_sentences(findings[0], report)))
     return note._replace(state=state, places=_select_places(places, report))

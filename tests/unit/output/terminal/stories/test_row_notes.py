@@ -98,6 +98,14 @@ def test_hang_explains_a_deferred_release_only_if_nothing_was_dropped(state):
     assert ("amend" in notes_of(report)[0]) is (state is None)
 
 
+def test_dropped_lock_without_a_finding_keeps_the_functions_that_defer_its_release():
+    other = replace(LEAKS, is_finding=False, fact="hands it to other code")
+
+    assert "amend" in " ".join(
+        notes_of(with_code(a_hold("a", holder_state=DROPPED), other, DEFERRED))
+    )
+
+
 @pytest.mark.parametrize(("count", "ending"), [(4, "or f3 (b.go:3)."), (5, "(b.go:3) or others.")])
 def test_list_of_functions_says_whether_it_is_complete(count, ending):
     places = (ListedPlace("b.go", line, f"f{line}") for line in range(count))
