@@ -320,8 +320,19 @@ class LogLocation(Struct, frozen=True):
     """Where a process writes its log."""
 
     words: tuple[str, ...]
-    """A path or a `journalctl` command, as shell words."""
+    """A path, or a `journalctl` or `kubectl` command, as shell words."""
     is_guess: bool = False
+
+
+class PodName(NamedTuple):
+    """The name of a Kubernetes pod."""
+
+    namespace: str
+    name: str
+
+    @property
+    def text(self) -> str:
+        return f"{self.namespace}/{self.name}"
 
 
 class Listener(NamedTuple):
@@ -371,6 +382,12 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """The first 12 digits of the container ID, from the cgroup."""
     pod: str | None = None
     """The UID of the Kubernetes pod, from the cgroup."""
+    pod_name: PodName | None = None
+    """That pod's name, from the node's log directory."""
+    hostname: str | None = None
+    """Its container's host name, unless that is this host's name or the container's ID."""
+    addresses: tuple[str, ...] = ()
+    """For a process in a container, its own end of each connection to etcd: `10.0.3.7:41234`."""
     unit: str | None = None
     """The systemd service, from the cgroup."""
     logs: tuple[LogLocation, ...] = ()
@@ -449,6 +466,18 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
         return f"{self.program} {self.script}" if self.script else self.program
 
     @property
+    def location(self) -> str:
+        """Its container's best name: `pod shop/orders-7f` or `host web-1`; empty if it has none."""
+        if self.pod_name:
+            return f"pod {self.pod_name.text}"
+        return f"host {self.hostname}" if self.hostname else ""
+
+    @property
+    def identity(self) -> str:
+        """What distinguishes it from its replicas: `pid 4711`, or `pid 4711, host web-1`."""
+        return f"pid {self.pid}, {self.location}" if self.location else f"pid {self.pid}"
+
+    @property
     def name(self) -> str:
         """The name that reports use: `orders (pid 4711)`."""
-        return f"{self.title} (pid {self.pid})"
+        return f"{self.title} ({self.identity})"

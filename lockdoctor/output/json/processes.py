@@ -32,6 +32,9 @@ def process_json(process: ProcessReport) -> Json:
 def local_process_json(process: LocalProcess) -> Json:
     return {
         **pick_fields(process, "pid", "program", "script", "user", "container", "pod", "unit"),
+        "pod_name": process.pod_name.text if process.pod_name else None,
+        "hostname": process.hostname,
+        "addresses": list(process.addresses),
         **pick_fields(process, "is_candidate", "is_proxy"),
         "abandoned_leases": [
             padded_hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)

@@ -71,19 +71,32 @@ class Client(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{self.program} (pid {self.local.pid})" if self.local else self.program
+        return f"{self.program} ({self.local.identity})" if self.local else self.program
 
     @property
     def description(self) -> str:
-        """The name with the PID, user, pod, container and unit, as far as they are known."""
+        """The name with the PID, user, container, unit and address, as far as they are known."""
         local = self.local
         if local is None:
             is_saved = self.dump is not None and self.dump.is_saved
             return f"{self.name} (when the dump was taken)" if is_saved else self.name
-        scopes = {"pod": local.pod, "container": local.container, "unit": local.unit}
+        scopes = {
+            "pod": local.pod_name.text if local.pod_name else local.pod,
+            "host": None if local.pod_name else local.hostname,
+            "container": local.container,
+            "unit": local.unit,
+        }
         parts = [f"pid {local.pid}", f"user {shorten_name(local.user)}"]
         parts += [f"{kind} {shorten_name(name)}" for kind, name in scopes.items() if name]
+        if local.addresses:
+            parts.append(f"connected from {format_addresses(local)}")
         return f"{self.program} ({', '.join(parts)})"
+
+
+def format_addresses(process: LocalProcess) -> str:
+    """Return the first address of a process that has any. A client connects to each endpoint."""
+    first, *others = process.addresses
+    return f"{first} and {len(others):,} more" if others else first
 
 
 def merge_clients(report: Report) -> Iterator[Client]:
@@ -101,7 +114,7 @@ def merge_clients(report: Report) -> Iterator[Client]:
 
 
 def log_lines(processes: Iterable[LocalProcess]) -> list[HolderLine]:
-    """Return the log files or `journalctl` commands of some processes, ready to paste."""
+    """Return the log files or log commands of some processes, ready to paste."""
     logs = dict.fromkeys(log for process in processes for log in process.logs)
     return [HolderLine(LOG, format_log(log), is_command=True) for log in logs]
 

@@ -31,7 +31,7 @@ class HolderCell(NamedTuple):
 
     name: str = ""
     pid: str = ""
-    """The end of `name`, for a narrow table; empty if the process is not on this host."""
+    """The PID in `name`, for a narrow table; empty if the process is not on this host."""
     logs: Sequence[LogLocation] = ()
     caution: str = ""
     """A sentence that explains the cell, for under the table."""
@@ -46,10 +46,13 @@ _NOT_FOUND = HolderCell(
 
 
 def name_briefly(client: Client) -> str:
-    """Name a process in two words: `mixer 451`. An interpreter goes by what it runs."""
-    if client.local is None:
+    """Name a process: `mixer 451`, or `mixer 451 in web-1`. An interpreter goes by what it runs."""
+    local = client.local
+    if local is None:
         return client.program
-    return f"{shorten_name(client.local.script or client.program)} {client.local.pid}"
+    name = f"{shorten_name(local.script or client.program)} {local.pid}"
+    container = local.pod_name.text if local.pod_name else local.hostname
+    return f"{name} in {shorten_name(container)}" if container else name
 
 
 def list_holder_cells(locks: Sequence[LockReport], report: Report) -> Iterator[HolderCell]:

@@ -17,7 +17,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.all_clear import describe_declared_jobs
 from lockdoctor.output.messages.block import unflagged_lines, unread_lines
 from lockdoctor.output.messages.candidates import list_candidates
-from lockdoctor.output.messages.clients import Client, format_log
+from lockdoctor.output.messages.clients import Client, format_addresses, format_log
 from lockdoctor.output.messages.groups import Group, explain_group, summarize_findings
 from lockdoctor.output.messages.holder import find_holding_client
 from lockdoctor.output.messages.holder_cells import HolderCell, list_holder_cells, name_briefly
@@ -240,15 +240,19 @@ def _rate(columns: Sequence[Column], width: int) -> tuple[bool, int]:
 def _log_parts(
     rows: Sequence[_Row], titles: set[str], report: Report, width: int
 ) -> Iterator[RenderableType]:
-    """List each process once, if the table has no room for its name or its logs."""
-    logs = {
-        name_briefly(client): list(map(format_log, client.local.logs))
-        for row in rows
-        for client in _list_clients(row, report)
-        if client.local and ("HOLDER" not in titles or (client.local.logs and "LOG" not in titles))
-    }
+    """List each process once, if the table has no room for its name, address or logs."""
+    logs: dict[str, list[str]] = {}
+    has_long_names = False
+    for client in (client for row in rows for client in _list_clients(row, report)):
+        if (local := client.local) is None:
+            continue
+        own_logs = () if "LOG" in titles else local.logs
+        if local.addresses or own_logs or "HOLDER" not in titles:
+            address = f" ({format_addresses(local)})" if local.addresses else ""
+            logs[name_briefly(client) + address] = list(map(format_log, own_logs))
+            has_long_names |= bool(address or local.location)
     label, entries = "Logs" if any(logs.values()) else "Holders", list(logs.items())[:MAX_ROWS]
-    for line in _lay_out_logs(entries, width - LABEL_WIDTH):
+    for line in _lay_out_logs(entries, width - LABEL_WIDTH, may_stack=has_long_names):
         yield NoWrapText.assemble((label.ljust(LABEL_WIDTH), "bold"), line)
         label = ""
     if more := len(logs) - len(entries):
@@ -265,13 +269,17 @@ def _list_clients(row: _Row, report: Report) -> list[Client]:
     return list(map(Client.of, list_candidates(report, [lock.lock.holder.lease_id])))
 
 
-def _lay_out_logs(entries: Sequence[tuple[str, Sequence[str]]], width: int) -> list[str]:
+def _lay_out_logs(
+    entries: Sequence[tuple[str, Sequence[str]]], width: int, *, may_stack: bool
+) -> list[str]:
     """Put as many processes on a line as fit, as `ls` does, or else each log on its own line."""
     pairs = [(name, "  ".join(logs)) for name, logs in entries]
     for per_line in range(len(pairs), 0, -1):
         lines = _align([[*pair for pair in row] for row in batched(pairs, per_line, strict=False)])
         if max(map(cell_len, lines)) <= width:
             return lines
+    if may_stack:  # a pod's name and its `kubectl logs` command each need most of a line
+        return [line for name, logs in entries for line in (name, *(f"  {log}" for log in logs))]
     return _align([*zip_longest([name], logs, fillvalue="") for name, logs in entries])
 
 

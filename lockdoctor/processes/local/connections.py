@@ -43,6 +43,8 @@ class ClusterClients(NamedTuple):
     """They accept the connections of the direct ones: members, and proxies in front of them."""
     unowned_count: int
     """The connections to the cluster from lockdoctor's network that no visible process has open."""
+    sockets: dict[int, set[Socket]]
+    """For each one in `direct` or `same_port`, its own end of those connections."""
 
 
 def find_clients(
@@ -89,14 +91,23 @@ def find_clients(
     unknown = (
         client for client in outgoing if client not in peers and not client.remote.ip.is_loopback
     )
+    same_port = [client for client in unknown if client.remote.port in ports]
     return ClusterClients(
         direct=direct,
         indirect=dict(indirect),
-        same_port=_collect_pids(client for client in unknown if client.remote.port in ports)
-        - direct,
+        same_port=_collect_pids(same_port) - direct,
         servers=frozenset(serving),
         unowned_count=sum(client.is_own_network and not client.pids for client in found),
+        sockets=_collect_sockets(same_port) | _collect_sockets(found),
     )
+
+
+def _collect_sockets(connections: Iterable[Connection]) -> dict[int, set[Socket]]:
+    sockets: dict[int, set[Socket]] = {}
+    for connection in connections:
+        for pid in connection.pids:
+            sockets.setdefault(pid, set()).add(connection.local)
+    return sockets
 
 
 def _collect_pids(connections: Iterable[Connection]) -> frozenset[int]:

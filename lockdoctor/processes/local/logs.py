@@ -11,7 +11,12 @@ MAX_LOG_FILES = 2
 
 
 def find_logs(
-    directory: Path, container: str | None, unit: str | None, *, is_user_unit: bool
+    directory: Path,
+    container: str | None,
+    unit: str | None,
+    *,
+    is_user_unit: bool,
+    pod_log: LogLocation | None = None,
 ) -> tuple[LogLocation, ...]:
     """Return where stdout and stderr go, and the log files of the process in a /proc directory."""
     has_text: dict[LogLocation, bool] = {}
@@ -19,6 +24,8 @@ def find_logs(
         with contextlib.suppress(OSError):
             if file := _locate_file(stream):
                 has_text[file] = stream.stat().st_size > 0
+            elif pod_log and stream.is_fifo():
+                has_text[pod_log] = True
             # journald gives a service a socket, and Podman forwards a Quadlet's pipe. Any other
             # pipe, as under cron.service, leads elsewhere, and an empty journal suggests a leak.
             elif unit and (stream.is_socket() or (container and stream.is_fifo())):

@@ -13,7 +13,7 @@ from typing import BinaryIO, NamedTuple
 lazy import pwd  # not on every platform
 
 from lockdoctor.core.evidence.process_data import Frame, Listener, LocalProcess
-from lockdoctor.processes.local import go_binary
+from lockdoctor.processes.local import containers, go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
 from lockdoctor.processes.local.go_functions import list_functions
 from lockdoctor.processes.local.liveness import read_process_id
@@ -122,9 +122,12 @@ def normalize_ip(ip: IpAddress) -> IpAddress:
     return (ip.ipv4_mapped or ip) if isinstance(ip, ipaddress.IPv6Address) else ip
 
 
-def identify(pid: int) -> LocalProcess:
+def identify(pid: int, sockets: Collection[Socket] = ()) -> LocalProcess:
     """
     Return the program, user and container of a process. Of its arguments, only a script is kept.
+
+    Args:
+        sockets: Its own end of each connection to etcd.
 
     Raises:
         OSError: The process is gone, or hidden from this user.
@@ -142,6 +145,13 @@ def identify(pid: int) -> LocalProcess:
     cgroup = _read_text(directory / "cgroup")
     container, pod, unit = parse_cgroup(cgroup)
     user = _user_name(int(fields["Uid"].split()[1]))
+    pod_name = containers.find_pod_name(pod) if pod else None
+    pod_log = containers.find_pod_log(pod_name, container) if pod_name else None
+    hostname, addresses = None, []
+    # Other namespaces do not make a container: systemd gives them to a hardened service.
+    if container or pod or containers.has_own_pids(directory):
+        hostname = containers.read_hostname(directory)
+        addresses = sorted(f"{_format_host(socket.ip)}:{socket.port}" for socket in sockets)
     return LocalProcess(
         pid=pid,
         program=program,
@@ -149,8 +159,13 @@ def identify(pid: int) -> LocalProcess:
         user=user,
         container=container,
         pod=pod,
+        pod_name=pod_name,
+        hostname=None if hostname == container else hostname,  # Docker's default
+        addresses=tuple(addresses),
         unit=unit,
-        logs=find_logs(directory, container, unit, is_user_unit="/user@" in cgroup),
+        logs=find_logs(
+            directory, container, unit, is_user_unit="/user@" in cgroup, pod_log=pod_log
+        ),
         process_id=read_process_id(pid),
     )
 
@@ -170,14 +185,14 @@ def is_lockdoctor(pid: int) -> bool:
 
 def parse_cgroup(text: str) -> tuple[str | None, str | None, str | None]:
     """Return the container ID, pod UID and systemd service in /proc/PID/cgroup, each or None."""
-    containers, pod = _CONTAINER.findall(text), _POD.search(text)
+    container_ids, pod = _CONTAINER.findall(text), _POD.search(text)
     # With cgroup v1, only systemd's own hierarchy names the unit. The others end at its slice.
     hierarchy = _SYSTEMD_HIERARCHY.search(text) or _UNIFIED_HIERARCHY.search(text)
     path = hierarchy[1] if hierarchy else text
     # A container's unit is its runtime's, except that Podman runs a Quadlet inside its own.
-    unit = (_QUADLET_UNIT if containers else _UNIT).search(path)
+    unit = (_QUADLET_UNIT if container_ids else _UNIT).search(path)
     return (
-        containers[-1] if containers else None,  # the innermost, if containers are nested
+        container_ids[-1] if container_ids else None,  # the innermost, if containers are nested
         pod[1].replace("_", "-") if pod else None,
         unit[1] if unit else None,
     )

@@ -47,6 +47,14 @@ def test_bridge_address_leads_to_the_cluster_only_if_the_same_socket_listens_the
     assert (found.direct, found.same_port) == ({DOCTOR}, set())
 
 
+def test_clients_own_end_is_that_of_its_most_certain_connection_to_the_cluster():
+    to_service = makes(APP, "172.17.0.2:40002", "10.96.0.9:2379", "pod")
+    to_database = makes(APP, "172.17.0.2:40003", "10.96.0.5:5432", "pod")
+
+    assert clients([*OWN, to_service, to_database]).sockets[APP] == {to_service.local}
+    assert clients([*OWN, *FROM_POD, to_service]).sockets[APP] == {FROM_POD[0].local}
+
+
 def test_port_that_nat_publishes_leads_to_the_clients_of_the_container():
     connections = [
         makes(DOCTOR, "127.0.0.1:40000", "127.0.0.1:12379"),
