@@ -57,7 +57,7 @@ def follow_step(step, answer):
                 questions.append(revoke.printed.decode().rpartition("\r\n\r\n")[2])
                 revoke.printed = b""
                 revoke.type(f"{answer if 'dropped' in questions[-1] else ''}\n".encode())
-        assert revoke.ended() == 0, revoke.read_to_end(within_s=5)
+        assert revoke.ended() == 0, (questions, revoke.read_to_end(within_s=5))
     return questions
 
 
