@@ -1,5 +1,6 @@
 """Change the config file after showing what that does, or only print the change."""
 
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO
@@ -88,7 +89,11 @@ def write_change(
         print_change(file, tables, ())  # so that the answers are not lost
         raise
     added = _count_additions(file, tables, comments)
-    return f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
+    outcome = f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
+    if file.is_new:  # `serve` watches only the files that it has read
+        path = safe(shlex.quote(str(file.path.absolute())))
+        outcome += f"\nIf `serve` is running, restart it with --config {path}"
+    return outcome
 
 
 def describe_unsaved(tables: Sequence[Family]) -> str:

@@ -1,5 +1,7 @@
 """The outcome of a change says what the file has gained."""
 
+from pathlib import Path
+
 import pytest
 
 from lockdoctor.commands.init.changes import write_change
@@ -30,4 +32,20 @@ def test_outcome_counts_each_kind_of_setting(tmp_path, settings, prefixes, comme
         for name, table in zip(names, settings, strict=True)
     ]
 
-    assert write_change(file, tables, comments, None) == f"Created {file.name} with {added}."
+    outcome = write_change(file, tables, comments, None)
+
+    assert outcome.splitlines()[0] == f"Created {file.name} with {added}."
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_only_a_new_file_needs_a_restart_of_serve(tmp_path, monkeypatch, is_new):
+    monkeypatch.chdir(tmp_path)
+    path, content = Path("my locks.toml"), b"" if is_new else b"# ours\n"
+    if content:
+        path.write_bytes(content)
+    file = ConfigFile(path=path, content=content, added_prefixes=(b"/a/",))
+
+    _, *advice = write_change(file, [], [], None).splitlines()
+
+    restart = f"If `serve` is running, restart it with --config '{tmp_path / path}'"
+    assert advice == ([restart] if is_new else [])
