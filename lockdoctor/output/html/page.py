@@ -44,7 +44,7 @@ from lockdoctor.output.html.builder import (
 )
 from lockdoctor.output.html.charts import lock_charts, ttl_chart
 from lockdoctor.output.html.locks import LockTitleRenderer, json_hint, lock_table, warns_in
-from lockdoctor.output.html.status import finding_anchor, report_banner, scan_status
+from lockdoctor.output.html.status import MAX_NAMED, finding_anchor, report_banner, scan_status
 from lockdoctor.output.html.steps import code_block, step_list
 from lockdoctor.output.messages import lock as lock_texts
 from lockdoctor.output.messages.all_clear import describe_declared_jobs
@@ -62,20 +62,25 @@ from lockdoctor.output.messages.cluster_map import (
     MAP_TITLE,
     instance_rows,
 )
-from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_headline
+from lockdoctor.output.messages.code_lines import FIX
+from lockdoctor.output.messages.findings import HOW_TO_TELL, cycle_lines, finding_headline
 from lockdoctor.output.messages.groups import (
-    TEXTS,
+    Group,
     explain_group,
     group_locks,
     has_several_findings,
 )
-from lockdoctor.output.messages.incident_steps import list_incident_steps
+from lockdoctor.output.messages.incident_steps import list_incident_steps, point_to_show
+from lockdoctor.output.messages.lock_remarks import Remarks
 from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.output.messages.reasons import explain_session, explain_verdict
+from lockdoctor.output.messages.row_notes import build_finding_note
 from lockdoctor.output.messages.run_notes import describe_run
+from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import (
     Message,
     alarm_messages,
+    brief_messages,
     coverage_messages,
     remark_messages,
 )
@@ -83,7 +88,7 @@ from lockdoctor.output.messages.undetermined import (
     describe_undetermined,
     describe_unrecognized_keys,
 )
-from lockdoctor.output.rows import EMPTY_CELL, ttl_text
+from lockdoctor.output.rows import EMPTY_CELL, format_limit, lock_row, ttl_text
 from lockdoctor.output.status import (
     Tone,
     lock_status,
@@ -264,44 +269,98 @@ def _banners(lines: Iterable[Message]) -> Iterator[Markup]:
 
 def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Markup]:
     """Yield a card for each finding. Several are grouped as in a terminal, and share steps."""
-    blocks = list_blocks(report)
-    shown = blocks[:MAX_FINDINGS]
-    groups = group_locks(report) if has_several_findings(report) else []
-    if steps := list_incident_steps(groups, report) if groups else []:
-        yield from (tag("h2", "Next"), tag("article", step_list(steps, report.user_flags)))
+    if not has_several_findings(report):
+        yield tag("h2", "Findings")
+        blocks = list_blocks(report)
+        yield from (_finding_card(block, title) for block in blocks[:MAX_FINDINGS])
+        yield _count_omitted(len(blocks) - MAX_FINDINGS, report)
+        return
+    groups, remarks = group_locks(report), Remarks(report)
+    if steps := list_incident_steps(groups, report):
+        yield tag("h2", "Next")
+        yield tag("article", step_list(steps, report.user_flags, is_numbered=True))
     yield tag("h2", "Findings")
-    by_lock = {id(block.finding.lock): block for block in shown if groups and block.finding.lock}
+    share = max(MAX_NAMED, MAX_FINDINGS // len(groups))  # the banner links to the first few cards
     for group in groups:
-        if own := [by_lock[id(lock)] for lock in group.locks if id(lock) in by_lock]:
-            if group.situation in TEXTS:  # else its cards say the same
-                yield tag("p", explain_group(group, report), class_="group")
-            yield from (_finding_card(block, title, is_grouped=True) for block in own)
-    yield from (_finding_card(it, title) for it in shown if id(it.finding.lock) not in by_lock)
-    if blocks[MAX_FINDINGS:]:
-        yield tag("p", and_more(len(blocks) - MAX_FINDINGS, "more finding", json_hint(report)))
+        yield _group_heading(group.verdict, explain_group(group, report))
+        for lock in group.locks[:share]:
+            yield _grouped_lock_card(lock, group, remarks, steps, title)
+        yield _count_omitted(len(group.locks) - share, report)
+    findings = [finding for finding in report.located_findings if finding.lock is None]
+    # The last message may be a note on keyless leases, which the page shows under Notes.
+    for finding, message in zip(findings[:MAX_FINDINGS], brief_messages(report), strict=False):
+        yield _group_heading(finding.verdict, message.text)
+        note = build_finding_note(finding, report).describe()
+        yield _card(finding, report, title, tag("p", note), message.lines)
+    yield _count_omitted(len(findings) - MAX_FINDINGS, report)
 
 
-def _finding_card(block: Block, title: LockTitleRenderer, *, is_grouped: bool = False) -> Markup:
-    """Build a finding's card. In a group, it leaves out the cautions and steps that all share."""
-    (verdict, lock), report = block.finding, block.report
-    steps = [it for it in block.steps if not is_grouped or it.is_revoke or it.text]
+def _count_omitted(more: int, report: Report) -> Markup:
+    return tag("p", and_more(more, "more finding", json_hint(report))) if more > 0 else Markup()
+
+
+def _group_heading(verdict: Verdict, text: str) -> Markup:
+    severity = badge(verdict.severity.name, verdict_tone(verdict))
+    return tag("p", severity, " ", text, class_="group")
+
+
+def _grouped_lock_card(
+    lock: LockReport,
+    group: Group,
+    remarks: Remarks,
+    shared_steps: Sequence[Step],
+    title: LockTitleRenderer,
+) -> Markup:
+    """Build a card with what the lock's row, its group's heading and the shared steps omit."""
+    report = remarks.report
+    block = Block.of_lock(lock, report)
+    note = remarks.build_note(lock_row(lock), group).describe()
+    is_first = lock.cycle and lock.cycle.first_lock == lock.lock.name
+    waits = bullet_list(cycle_lines(block.finding.verdict) if is_first else ())
+    lines = [HolderLine("Limit", format_limit([lock])), *block.holder]
+    lines += (line for line in block.code if line.label == FIX)
+    # The shared step asks which lock of a cycle to free. A step's text can be a caution, such as
+    # that a key without a lease may be data, so it stays beside the command.
+    steps = (
+        []
+        if block.finding.is_cycle
+        else [step for step in block.steps if step.is_revoke or step.text]
+    )
+    steps = steps or list(filter(None, [point_to_show(group._replace(locks=[lock]), report)]))
+    shared = {step.command for step in shared_steps}
+    own = [step for step in steps if step.command not in shared]
+    return _card(block.finding, report, title, join_markup((tag("p", note), waits)), lines, own)
+
+
+def _finding_card(block: Block, title: LockTitleRenderer) -> Markup:
+    """Build a card that says everything about a finding."""
     lines = [*explain_cycle(block.members), *block.holder, *block.code, *block.also]
-    fields = _line_fields(lines, report)
-    tone = verdict_tone(verdict)
+    return _card(block.finding, block.report, title, _finding_paragraph(block), lines, block.steps)
+
+
+def _card(
+    finding: Finding,
+    report: Report,
+    title: LockTitleRenderer,
+    text: Markup,
+    lines: Sequence[HolderLine],
+    steps: Sequence[Step] = (),
+) -> Markup:
+    (verdict, lock), tone = finding, verdict_tone(finding.verdict)
     heading = tag("h3", title(lock.lock)) if lock else None
     return tag(
         "article",
         tag("header", badge(verdict_status(verdict), tone), heading),
         _with_chart(
             lock_charts(lock, report.sampled_since) if lock else None,
-            _finding_paragraph(block, with_hedge=not is_grouped),
-            definition_list(fields) if fields else None,
+            text,
+            definition_list(_line_fields(lines, report)) if lines else None,
             step_list(steps, report.user_flags),
-            # The other verdicts are about one lock of a cycle, and would read as about all of them.
-            _evidence_list(lock.verdicts if lock and not block.finding.is_cycle else [verdict]),
+            # A cycle's other verdicts are about one of its locks, and could read as about all.
+            _evidence_list(lock.verdicts if lock and not finding.is_cycle else [verdict]),
         ),
         class_=tone.value,
-        id=finding_anchor(block.finding),
+        id=finding_anchor(finding),
     )
 
 
@@ -332,10 +391,10 @@ def _with_chart(chart: Markup | None, *content: Markup | None) -> Markup:
     return tag("div", tag("div", *content), chart, class_="split")
 
 
-def _finding_paragraph(block: Block, *, with_hedge: bool = True) -> Markup:
+def _finding_paragraph(block: Block) -> Markup:
     """Build a finding's paragraph, with its acceptance and the lines of any deadlock cycle."""
-    text, *cycle = block.describe(with_hedge=with_hedge).split("\n")
-    if with_hedge and block.is_log_next:
+    text, *cycle = block.describe().split("\n")
+    if block.is_log_next:
         text += f" {HOW_TO_TELL}"
     if accepted := block.finding.verdict.accepted:
         text += f" Accepted until {accepted.until}: {safe(accepted.reason)}"

@@ -158,9 +158,9 @@ class Block(Struct, frozen=True, dict=True):
             for other in self._lesser_findings
         ]
 
-    def describe(self, *, with_hedge: bool = True) -> str:
+    def describe(self) -> str:
         """Say what is wrong. A deadlock adds a line for each of its sessions."""
-        text = finding_text(self.finding, self.report, with_hedge=with_hedge and self.needs_hedge)
+        text = finding_text(self.finding, self.report, with_hedge=self.needs_hedge)
         return "\n".join([text, *cycle_lines(self.finding.verdict)])
 
 

@@ -4,7 +4,7 @@ The steps of a report with several findings: look closer, free, end leaked sessi
 Each is one command for all the locks. None plans what to free, since `revoke` asks about each.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -46,6 +46,15 @@ def list_incident_steps(groups: Sequence[Group], report: Report) -> list[Step]:
             for step, short in zip(steps, _build_steps(groups, bare), strict=True)
         ]
     return list(filter(is_short, steps))
+
+
+def number_steps(steps: Sequence[Step]) -> Iterator[tuple[str, Step]]:
+    """Yield each step with its number. A stack dump is part of the step before it, and gets ""."""
+    number = 0
+    for step in steps:
+        is_extra = step.purpose is Purpose.DUMP and number > 0
+        number += not is_extra
+        yield "" if is_extra else str(number), step
 
 
 def _build_steps(groups: Sequence[Group], report: Report) -> list[Step]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import UsualLength
 from lockdoctor.core.evidence.queue import Blocks
@@ -19,6 +20,7 @@ from lockdoctor.output.messages import findings as wording
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import name_some, underlying_leak
 from lockdoctor.output.messages.groups import TEXTS, Group, explain_own_hold
+from lockdoctor.output.messages.row_notes import RowNote, build_row_note
 from lockdoctor.output.messages.situations import Situation
 from lockdoctor.output.rows import LockRow, last_segments
 
@@ -62,6 +64,13 @@ class Remarks(Struct, frozen=True, dict=True):
     @cached_property
     def _retry_cycles(self) -> dict[bytes, Sequence[bytes]]:
         return {name: cycle for cycle in self.report.session_waits.retry_cycles for name in cycle}
+
+    def build_note(self, row: LockRow, group: Group) -> RowNote:
+        """Return all that is known of a row's locks, except what their group's heading says."""
+        note = build_row_note(row.locks, self.describe(row, group), self.report)
+        if group.situation is Situation.RAN and note.state:
+            return note._replace(state=replace(note.state, fact=None))
+        return note
 
     def describe(self, row: LockRow, group: Group) -> Iterator[str]:
         """Yield a row's remarks. A folded row gets only those that name their locks."""

@@ -19,7 +19,8 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import CODE, count_places, format_place
-from lockdoctor.output.messages.steps import Purpose, Step
+from lockdoctor.output.messages.incident_steps import number_steps
+from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
 from lockdoctor.output.terminal.layout import NoWrapText, wrap_shell_command
@@ -204,12 +205,10 @@ class NumberedSteps(Struct, frozen=True):
     steps: Sequence[Step]
 
     def __rich_console__(self, _: Console, options: ConsoleOptions) -> Iterator[Text]:
-        labels, number = [], 0
-        for step in self.steps:
-            is_extra = step.purpose is Purpose.DUMP and number > 0  # it is part of the first step
-            number += not is_extra
+        labels = []
+        for number, step in number_steps(self.steps):
             note = f" ({step.note})" if step.note else ""
-            labels.append(f"{INDENT}{' ' if is_extra else number}  {step.label}{note}")
+            labels.append(f"{INDENT}{number:1}  {step.label}{note}")
         widths = (width for width in map(cell_len, labels) if width <= MAX_LABEL_WIDTH)
         column = max(widths, default=0) + GUTTER
         longest = max((cell_len(step.command) for step in self.steps), default=0)

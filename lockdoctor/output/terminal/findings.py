@@ -6,7 +6,6 @@ from itertools import batched, groupby, islice, zip_longest
 from typing import NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 from rich.cells import cell_len, set_cell_size
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
@@ -26,7 +25,6 @@ from lockdoctor.output.messages.lock_remarks import Remarks
 from lockdoctor.output.messages.row_notes import (
     RowNote,
     build_finding_note,
-    build_row_note,
     fit_notes,
 )
 from lockdoctor.output.messages.situations import Situation
@@ -168,10 +166,7 @@ class FindingsTable(Struct, frozen=True):
     def _complete(self, row: LockRow, group: Group, remarks: Remarks) -> _Row:
         cells = list(list_holder_cells(row.locks, self.report))
         holder = cells[0] if len({cell.name for cell in cells}) == 1 else HolderCell("several")
-        note = build_row_note(row.locks, remarks.describe(row, group), self.report)
-        if group.situation is Situation.RAN and note.state:  # the heading has the fact
-            note = note._replace(state=replace(note.state, fact=None))
-        return _Row(row, holder, note)
+        return _Row(row, holder, remarks.build_note(row, group))
 
 
 def _sort_by_note(rows: Sequence[_Row]) -> list[_Row]:

@@ -213,7 +213,7 @@ def _web_text(report: Report) -> str:
     markup = "".join(map(str, filter(None, render_overview(report))))
     markup = markup[markup.index("<h2>Next") :]
     markup = re.sub(r"<(figure|svg|details|button)\b.*?</\1>", "", markup, flags=re.DOTALL)
-    text = re.sub(r"</(h\d|p|li|dt|dd)>|<br>", "\n", markup.replace("<small>", " "))
+    text = re.sub(r"</(h\d|p|li|dt|dd)>|<br>", "\n", re.sub("<small>|</b>", " ", markup))
     return html.unescape(re.sub("<[^>]*>", "", text))
 
 

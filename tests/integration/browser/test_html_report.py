@@ -48,7 +48,7 @@ def test_status_comes_before_table_and_findings_and_evidence_is_collapsed(
 
     text = browser.js("document.body.innerText")
     assert browser.js("document.title") == "lockdoctor: /my-lock/"
-    assert text.index("WARNING") < text.index("STATUS") < text.index("is likely leaked: ")
+    assert text.index("WARNING") < text.index("STATUS") < text.index("will not expire")
     assert all(part in text for part in ("2026-01-01 12:00:45 UTC", "cdf818194e3a8c32", COMMAND))
     assert browser.js("document.querySelector('article h3').innerText") == "/my-lock/orders"
     assert browser.js("document.querySelectorAll('article svg polyline').length") > 0

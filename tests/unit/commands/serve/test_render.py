@@ -36,7 +36,7 @@ def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     site.show(everything(), an_event(lock=ORDERS))
 
     page = unescape(site.get("/").text)
-    assert page.index("<table") < page.index("is likely leaked: ") < page.index("Recent events")
+    assert page.index("<table") < page.index('class="group"') < page.index("Recent events")
     link = f"locks/?name={quote(ORDERS, safe='')}"
     assert f'href="{link}"' in page
 

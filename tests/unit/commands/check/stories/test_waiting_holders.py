@@ -420,13 +420,13 @@ def test_headline_of_a_cycle_omits_a_job_within_its_limit(incident, configure, l
     assert (JOB in headline, JOB in mail) == (is_named, True)
 
 
-def test_web_card_of_a_cycle_is_headed_by_the_lock_with_a_step(incident, configure):
+def test_web_banner_of_a_cycle_links_to_the_lock_with_a_step(incident, configure):
     configure(LIMITS)
     start_cycle(incident, JOB, LEAK)
 
     incident.run("scan --html page.html")
 
-    headings = re.findall(r"<h3.*?</h3>", Path("page.html").read_text(), re.DOTALL)
+    page = Path("page.html").read_text()
+    (link,) = re.findall('href="#(.*?)"', page)
 
-    assert LEAK in headings[0]
-    assert JOB not in headings[0]
+    assert re.search(f'id="{link}".*?<h3>(.*?)</h3>', page)[1] == LEAK
