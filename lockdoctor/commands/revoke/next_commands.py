@@ -163,8 +163,8 @@ class RevokeSuggestions(Struct, frozen=True):
         """
         Return the commands that check the plan's locks after they were freed.
 
-        A suggested scan covers at least the prefixes of the user's last scan. Otherwise an OK from
-        the smaller scan would be mistaken for an all-clear.
+        A suggested scan covers at least the prefixes of `last`, the last scan that this login could
+        repeat. Otherwise an OK from the smaller scan would be mistaken for an all-clear.
 
         This run's --kind and limit flags are repeated only if they would apply to the same keys.
         """

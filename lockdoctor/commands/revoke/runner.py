@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from rich.console import RenderableType
 
+from lockdoctor.commands.revoke.access import may_read
 from lockdoctor.commands.revoke.early_refusal import is_refusal_certain, may_refuse_early
 from lockdoctor.commands.revoke.json_output import (
     write_plan_file,
@@ -54,6 +55,7 @@ from lockdoctor.errors import (
     NotFoundError,
     OutputError,
 )
+from lockdoctor.etcd.connection.errors import ScopeDeniedError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import PLAN as PLAN_FILE
 from lockdoctor.files.inputs import read_text
@@ -126,6 +128,12 @@ class _RevokeRun(Struct, frozen=True, kw_only=True):
         )
 
     @property
+    def has_login(self) -> bool:
+        """Return whether etcd may know this run as a user. A certificate's CN can be one."""
+        settings = self.setup.settings
+        return bool(settings.user or settings.token or settings.cert)
+
+    @property
     def is_json(self) -> bool:
         return self.flags.format == OutputFormat.JSON
 
@@ -165,7 +173,12 @@ def run_revoke(flags: RevokeFlags) -> int:
             flags.selects_keys or selection.is_named or flags.sessions
         ):
             run = replace(run, setup=repeat_last_scan(run.setup) or run.setup)
-        plan = _scan_and_plan(run, selection)
+        try:
+            plan = _scan_and_plan(run, selection)
+        except AccessDeniedError as error:
+            if error.grant and run.flags is not flags:  # the last scan may be another team's
+                raise ScopeDeniedError(error.problem, grant=error.grant) from error
+            raise
     return _confirm_and_execute(run, plan, has_implied_prefixes=run.flags is not flags)
 
 
@@ -391,6 +404,8 @@ async def _execute_and_verify(
     if will_watch:
         await _watch_handovers(run, report, context, stop)
     last_scan = find_last_scan(run.setup, plan.cluster_id)
+    if last_scan and run.has_login and not await may_read(context.cluster, last_scan.prefixes):
+        last_scan = None  # as when a team frees a lock that a monitor of all teams has found
     unmonitored = _list_unmonitored_locks(run, report, offered) if run.will_prompt else []
     _print(
         run,

@@ -184,7 +184,15 @@ def test_stream_broken_during_a_write_is_transient() -> None:
             (
                 "etcd user 'ops' may not read all keys."
                 " Name a prefix that it may read, as in `--prefix /my-lock/`."
-                " Or run: `etcdctl role grant-permission ROLE read --prefix -- ''`"
+            ),
+        ),
+        (
+            "ops",
+            b"/",
+            True,
+            (
+                "etcd user 'ops' may not read '/'."
+                " Name a prefix that it may read, as in `--prefix /my-lock/`."
             ),
         ),
         (
