@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from rich.console import RenderableType
 
-from lockdoctor.commands.revoke.access import may_read
+from lockdoctor.commands.revoke.access import may_read, require_writable_key
 from lockdoctor.commands.revoke.early_refusal import is_refusal_certain, may_refuse_early
 from lockdoctor.commands.revoke.json_output import (
     write_plan_file,
@@ -45,6 +45,7 @@ from lockdoctor.core.locks.actions import Result
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
 from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.write_policy.reasons import SpareCause
@@ -191,6 +192,7 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
     """
     setup = run.setup
     request = build_revoke_scan_request(setup, selection)
+    _refuse_read_only_login(run, request)
     # with only --sessions, there are no keys to store
     if isinstance(request, ScanRequest) and not request.prefixes:
         flags = dataclasses.replace(setup.flags, history=None, no_history=True)
@@ -221,6 +223,14 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
                 f"--sessions needs the list of leases: {why}. {NOTHING_CHANGED}"
             )
     return plan
+
+
+def _refuse_read_only_login(run: _RevokeRun, request: ScanRequest | NamedRequest) -> None:
+    """Fail before the sampling, if etcd would deny whatever the user then confirms."""
+    # etcd lets any user revoke a keyless lease.
+    may_be_keyless = isinstance(request, ScanRequest) and request.scans_sessions
+    if run.has_login and run.will_prompt and not may_be_keyless:
+        run.runner.run_read_only(partial(require_writable_key, request))
 
 
 def _scan_if_refusal_is_certain(
@@ -403,9 +413,7 @@ async def _execute_and_verify(
     recorder.flush()
     if will_watch:
         await _watch_handovers(run, report, context, stop)
-    last_scan = find_last_scan(run.setup, plan.cluster_id)
-    if last_scan and run.has_login and not await may_read(context.cluster, last_scan.prefixes):
-        last_scan = None  # as when a team frees a lock that a monitor of all teams has found
+    last_scan = await _find_repeatable_scan(run, plan, context)
     unmonitored = _list_unmonitored_locks(run, report, offered) if run.will_prompt else []
     _print(
         run,
@@ -430,6 +438,16 @@ async def _execute_and_verify(
         return report
     _print(run, render_verification(verified))
     return replace(verified, stopped=report.stopped or verified.stopped)
+
+
+async def _find_repeatable_scan(
+    run: _RevokeRun, plan: RevokePlan, context: RemediationContext
+) -> StoredScan | None:
+    """Return the last scan, unless it covered keys that this login may not read."""
+    scan = find_last_scan(run.setup, plan.cluster_id)
+    if scan and run.has_login and not await may_read(context.cluster, scan.prefixes):
+        return None
+    return scan
 
 
 def _build_execution_options(run: _RevokeRun, plan: RevokePlan) -> ExecutionOptions:
