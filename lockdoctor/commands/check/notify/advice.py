@@ -1,6 +1,7 @@
 """Build the lines under a finding in a message: the holder, the code, the fix and next steps."""
 
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
@@ -16,6 +17,7 @@ from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.finding_steps import (
@@ -26,7 +28,11 @@ from lockdoctor.output.messages.finding_steps import (
 from lockdoctor.output.messages.search_steps import find_process
 from lockdoctor.output.messages.situations import Situation
 from lockdoctor.output.messages.steps import INSPECT, Step, is_short, rescan_command
-from lockdoctor.output.messages.suggested_commands import scan_command, show_command
+from lockdoctor.output.messages.suggested_commands import (
+    common_directory,
+    scan_command,
+    show_command,
+)
 lazy from lockdoctor.remediation.cautions import TWO_HOLDERS
 lazy from lockdoctor.remediation.messages import describe_action_result  # only with --treat
 
@@ -101,9 +107,21 @@ def list_family_steps(alert: Alert, report: Report) -> list[str]:
     if len(locks) <= 1 and not alert.changes[MAX_NAMED_LOCKS:]:
         return []
     # The steps above are only for the worst lock, which may be a healthy job beside the leak.
-    free = ask_about_each(locks, report, sorted({lock.prefix for lock in locks}))
-    steps = Step("List them", rescan_command(report)), free
+    prefixes = _narrow_prefixes(locks)
+    free = ask_about_each(locks, report, prefixes)
+    steps = Step("List them", rescan_command(report, prefixes=prefixes or None)), free
     return [format_step(step) for step in steps if step and is_short(step)]
+
+
+def _narrow_prefixes(locks: Iterable[LockReport]) -> list[bytes]:
+    """Return the locks' common directory under each scanned prefix, which may span many teams."""
+    names: dict[bytes, list[bytes]] = defaultdict(list)
+    for lock in locks:
+        names[lock.prefix].append(lock.lock.name)
+        # `revoke` must also see the other locks of a cycle.
+        for name, prefix in lock.cycle.locks.items() if lock.cycle else ():
+            names[prefix].append(name)
+    return sorted(max(prefix, common_directory(own), key=len) for prefix, own in names.items())
 
 
 def _keep_through_revokes(steps: Sequence[Step]) -> Sequence[Step]:
