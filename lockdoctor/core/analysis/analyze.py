@@ -172,7 +172,9 @@ def _build_report(
         lease_count=len(data.sessions.listed) if data.sessions.was_listed else None,
         sessions=tuple(
             report_session(
-                session, decode_lease_origin(session.trace.lease_id, members, data.ended_at)
+                session,
+                decode_lease_origin(session.trace.lease_id, members, data.ended_at),
+                data.prior_runs.gave_up_on.get(session.trace.lease_id),
             )
             for session in live
         ),

@@ -239,6 +239,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
 
     Only sessions that still have a key, on any lock, are included.
     """
+    gave_up_on: Mapping[LeaseId, bytes] = {}
+    """The lock of each other such session. Its key is gone and the hold is not, so it gave up."""
     blocked_holds: Mapping[Hold, BlockedHold] = {}
     """The holds that a run saw blocked behind a stuck lock. Some may have ended since."""
     flagged: frozenset[Hold] = frozenset()

@@ -98,15 +98,22 @@ def summarize_exited_creators(
         )
 
 
-def report_session(context: SessionContext, origin: LeaseOrigin | None = None) -> SessionReport:
-    """Classify a single keyless lease. This is never a finding, because it may be in a pool."""
+def report_session(
+    context: SessionContext, origin: LeaseOrigin | None = None, waited_for: bytes | None = None
+) -> SessionReport:
+    """
+    Classify a single keyless lease. This is never a finding, because it may be in a pool.
+
+    Args:
+        waited_for: The lock that it gave up on, if only the history still shows that.
+    """
     return SessionReport(
         trace=context.trace,
         verdict=_classify_session(context),
         is_new=context.is_new,
         was_in_use=not context.is_unused,
         gave_up=context.gave_up,
-        gave_up_on=context.gave_up_on,
+        gave_up_on=context.gave_up_on or waited_for,
         is_abandoned=context.is_left_open,
         origin=origin,
     )

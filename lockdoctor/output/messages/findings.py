@@ -147,9 +147,28 @@ def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
     # the cause.
     if any(isinstance(fact, AbandonedSessions | ReplacedSessions) for fact in verdict.evidence):
         return False
+    if _find_abandoned_lock(verdict, report):
+        return False
     gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up_on}
     held = (ended.key.lease_id for lock in report.lock_groups for ended in lock.activity.ended)
     return gave_up.union(held).isdisjoint(verdict.leases)
+
+
+def _find_abandoned_lock(verdict: Verdict, report: Report) -> bytes | None:
+    """
+    Return a lock to mention with a session leak, but not to blame: several sessions gave up on it.
+
+    Healthy standbys also give up and keep their sessions, so those outside the verdict count only
+    while they are too new to classify. After a compaction, a check finds only such recent waiters.
+    """
+    leases = set(verdict.leases)
+    gave_up = Counter(
+        session.gave_up_on
+        for session in report.sessions
+        if session.gave_up_on
+        if session.trace.lease_id in leases or session.verdict.kind is VerdictKind.UNDETERMINED
+    )
+    return next((name for name, total in gave_up.most_common(1) if total >= MIN_NEW_SESSIONS), None)
 
 
 class Headline(NamedTuple):
@@ -330,21 +349,12 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
     if leak.locks:
         names = list(map(brief_name, leak.locks))
         return f"Waiters that gave up on {join_names(names)} left their sessions open."
+    if name := _find_abandoned_lock(verdict, report):
+        return f"Waiters that gave up on {brief_name(name)} are among them."
     if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
         return "Some were never closed."
-    # Only mention the lock, and do not blame it. Sessions that existed before the first run do not
-    # prove that the lock leaks them, because healthy standbys also give up and keep their sessions.
-    leases = set(verdict.leases)
-    gave_up = Counter(
-        session.gave_up_on
-        for session in report.sessions
-        if session.gave_up_on and session.trace.lease_id in leases
-    )
-    for name, session_count in gave_up.most_common(1):
-        if session_count >= MIN_NEW_SESSIONS:
-            return f"Waiters that gave up on {brief_name(name)} are among them."
     # `leak` may only compare with the start of this scan, which misses a burst between two scans.
     earlier = report.previous_keyless_count
     if earlier and leak.count - earlier.leases >= MIN_NEW_SESSIONS:

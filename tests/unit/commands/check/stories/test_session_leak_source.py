@@ -1,6 +1,7 @@
 """Checks keep naming the lock whose waiters leak sessions after etcd compacts the evidence."""
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -15,8 +16,8 @@ CHECKS_UNTIL_WARNING = 4
 class Handler:
     """A request handler that leaks its session, after waiting in vain if it has a lock."""
 
-    def __init__(self, incident, lock=None):
-        self._incident, self._lock = incident, lock
+    def __init__(self, incident, lock=None, every_s=REQUEST_EVERY_S):
+        self._incident, self._lock, self._every_s = incident, lock, every_s
         self._sessions, self._is_running = [], True
         self._request(incident.cluster.now)
 
@@ -28,7 +29,7 @@ class Handler:
         if self._lock:
             self._incident.lock(self._lock, session)
             cluster.at(at + TIMEOUT_S, partial(self._incident.unlock, self._lock, session))
-        cluster.at(at + REQUEST_EVERY_S, partial(self._request, at + REQUEST_EVERY_S))
+        cluster.at(at + self._every_s, partial(self._request, at + self._every_s))
 
     def stop(self):
         self._is_running = False
@@ -102,3 +103,48 @@ def test_history_does_not_list_the_session_leak_as_a_finding_on_the_lock(inciden
     assert LOCK not in leak
     assert "leaked-session" not in incident.run(f"history show {LOCK} --format json")
     assert incident.status == 0
+
+
+def run_frequent_checks(incident, compacts_after_s):
+    """Return the mails of five checks, 12s apart, with a compaction before each."""
+    Path("often.toml").write_text(f'pile_up = 9\n[[prefix]]\nprefix = "{LOCK}/"\nmax_hold = "20s"')
+    mails = []
+    for _ in range(5):
+        incident.cluster.clock.advance(compacts_after_s)
+        incident.cluster.compact()
+        incident.cluster.clock.advance(12 - compacts_after_s)
+        mails.append(incident.run(f"{CHECK} --config often.toml"))
+    return mails
+
+
+@pytest.mark.parametrize(
+    ("every_s", "compacts_after_s"), [(2, 0), (1, 12)], ids=["old revisions", "stored waiters"]
+)
+def test_every_mail_names_the_lock_if_each_check_follows_a_compaction(
+    incident, every_s, compacts_after_s
+):
+    incident.lock(LOCK)
+    Handler(incident, LOCK, every_s)
+
+    mails = run_frequent_checks(incident, compacts_after_s)
+
+    about_leak = [(number, mail) for number, mail in enumerate(mails) if "session leak" in mail]
+    assert [number for number, _ in about_leak] == [2, 3]
+    assert f"gave up on {LOCK}" in find_cause(mails[2], "WARNING")
+    assert f"gave up on {LOCK}" in find_cause(mails[3], "CRITICAL")
+
+
+def test_lock_is_not_named_if_its_waiters_close_their_sessions(incident):
+    cluster = incident.cluster
+    incident.lock(LOCK)
+    Handler(incident, every_s=1)
+
+    def wait_in_vain():
+        cluster.at(cluster.now + TIMEOUT_S, partial(cluster.revoke, incident.lock(LOCK)))
+
+    for second in range(1, 70):
+        cluster.at(cluster.now + second, wait_in_vain)
+
+    mails = run_frequent_checks(incident, 6)
+
+    assert LOCK not in find_cause("".join(mails), "CRITICAL")
