@@ -1,24 +1,27 @@
 """--local with proxies and containers, for which network namespaces stand in."""
 
 import contextlib
+import json
 import os
 import shlex
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.processes import KeptAliveFrom
-from tests.support.commands.scan import scan
+from tests.support.commands.scan import PROGRAM, Scanned, scan
 from tests.support.etcd.grpc_proxy import grpc_proxy
 from tests.support.etcd.servers import EtcdServer
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.go_programs import SOURCES
-from tests.support.lock_clients import eventually
+from tests.support.lock_clients import LockClientProcess, eventually
 from tests.support.output.screen import holder_lines
+from tests.support.processes import programs
 from tests.support.processes.clients import (
     LOCK,
     NO_WINDOW,
@@ -53,6 +56,16 @@ async def main():
 asyncio.run(main())
 """
 """A TCP proxy from its first argument to its second, like Docker's for a published port."""
+
+CONTAINER = """
+echo "$1" >/proc/sys/kernel/hostname
+read -r pid rest </proc/self/stat
+echo '{"event": "contained", "pid": '$pid'}'
+mount -t proc proc /proc
+shift
+exec "$@" 2>&1
+"""
+"""Sets a host name, prints the PID that the host sees, and runs a program with output on a pipe."""
 
 
 class Networks:
@@ -99,6 +112,15 @@ class Networks:
     def start_holder(self, side, endpoint):
         return start_holder(self._stack, endpoint, "leak", wrapper=self.inside(side))
 
+    def start_container(self, side, hostname, lock):
+        """Leak a lock in new PID, mount and UTS namespaces. Return the PID that the host sees."""
+        unshare = ("unshare", "--pid", "--mount", "--uts", "--kill-child")
+        holder = (programs.current(), f"{self.ip(HOST)}:2379", "leak", lock)
+        command = [*self.inside(side), *unshare, "sh", "-ec", CONTAINER, "sh", hostname, *holder]
+        process = self._stack.enter_context(LockClientProcess(command, read=json.loads))
+        process.wait_for("ready")
+        return process.wait_for("contained")[0]["pid"]
+
     def run(self, side, *command):
         command = [*self.inside(side), *command]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout
@@ -132,6 +154,52 @@ def test_holder_in_a_container_is_named_but_not_a_client_of_its_own_etcd(network
 
     assert holder_pids(scanned) == {holder.pid}
     assert other_client.pid not in leases_by_pid(scanned)
+
+
+def test_holders_of_one_program_are_told_apart_by_pod_or_host_and_address(networks, tmp_path):
+    networks.start_etcd(HOST)
+    in_pod = networks.start_container(POD, "web-0", "/locks/a")
+    in_container = networks.start_container(DATABASE, "web-1", "/locks/b")
+    pod_address, container_address = (
+        networks.run(side, "ss", "-Htn", "dport = 2379").split()[3] for side in (POD, DATABASE)
+    )
+    uid, container = "0aa7a2af-2190-4807-8f52-0c05d8a2af21", "3f9ba2af2190" + "5" * 52
+    pod, logs = "invoices-7d9f8b6c5-x2x9k", tmp_path / "log"
+    (logs / "pods" / f"payments_{pod}_{uid}").mkdir(parents=True)
+    (logs / "containers").mkdir()
+    (logs / "containers" / f"{pod}_payments_app-{container}.log").touch()
+    (tmp_path / "cgroup").write_text(f"0::/kubepods/burstable/pod{uid}/{container}\n")
+
+    def run_on_node(*args):
+        # Only this run sees the kubelet's directories and the pod's cgroup.
+        script = 'mount --bind "$1" /var/log; mount --bind "$2" "$3"; shift 3; exec "$@"'
+        mounts = (logs, tmp_path / "cgroup", Path("/proc", str(in_pod), "cgroup"))
+        node = (*networks.inside(HOST), "unshare", "--mount", "sh", "-ec", script, "sh", *mounts)
+        command = [*node, *PROGRAM, *args, "--endpoints=127.0.0.1:2379"]
+        environ = {**os.environ, "COLUMNS": "100", "XDG_STATE_HOME": str(tmp_path / "state")}
+        result = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+        return Scanned(status=result.returncode, stdout=result.stdout, stderr=result.stderr)
+
+    table = run_on_node("scan", "/locks/", "--local", "--max-hold=1s").stdout
+    shown = " ".join(run_on_node("show", "/locks/a", "--local", NO_WINDOW).stdout.split())
+    document = run_on_node("scan", "/locks/", "--local", NO_WINDOW, "-o", "json").document
+    recalled = " ".join(run_on_node("show", "/locks/a", NO_WINDOW).stdout.split())
+
+    command = f"kubectl logs -n payments {pod} -c app"
+    assert f" {in_pod} in payments/{pod} ({pod_address})" in table
+    assert f" {in_container} in web-1 ({container_address})" in table
+    assert table.count("kubectl") == 1
+    assert all(len(line) <= 100 for line in table.splitlines() if command in line)
+    assert command in table
+    assert f"pod payments/{pod}, container 3f9ba2af2190, connected from {pod_address})" in shown
+    assert command in shown
+    found = {
+        process["pid"]: (process["pod_name"], process["hostname"], process["addresses"])
+        for process in document["local_processes"]
+    }
+    assert found[in_pod] == (f"payments/{pod}", "web-0", [pod_address])
+    assert found[in_container] == (None, "web-1", [container_address])
+    assert f"(pid {in_pod}, pod payments/{pod})" in recalled
 
 
 def test_holder_is_found_through_a_published_port_but_not_a_client_of_another_etcd(networks):

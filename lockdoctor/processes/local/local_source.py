@@ -171,6 +171,9 @@ class _HostSearch:
             further_search=self if local and not is_stuck else None,
         )
 
+    def _identify(self, pid: int) -> LocalProcess:
+        return procfs.identify(pid, self._clients.sockets.get(pid, ()))
+
     def _inspect(self, pid: int, leases: Collection[LeaseId]) -> list[_Result]:
         started_at = time.monotonic()
         is_connected = pid in self._clients.direct or pid not in self._pids
@@ -189,7 +192,7 @@ class _HostSearch:
         part = ProcessPart(f"pid {pid}")
         is_identified = False
         try:
-            process = procfs.identify(pid)
+            process = self._identify(pid)
             part, is_identified = ProcessPart(process.name), True
             with procfs.open_go_binary(pid) as binary:
                 if binary is None:
@@ -289,7 +292,7 @@ class _HostSearch:
         gaps = list(found.coverage_gaps)
         for pid in self._list_possible_clients(found):
             try:
-                process = processes.get(pid) or procfs.identify(pid)
+                process = processes.get(pid) or self._identify(pid)
             except OSError:  # it has exited
                 continue
             # `python -m lockdoctor watch` in another terminal has every ID.
@@ -330,7 +333,7 @@ class _HostSearch:
         for pid, replies in seen.items():
             with contextlib.suppress(OSError):  # it has exited
                 if pid in processes or replies != SeenReplies():
-                    process = processes.get(pid) or procfs.identify(pid)
+                    process = processes.get(pid) or self._identify(pid)
                     processes[pid] = _add_replies(process, replies)
         gaps = [
             _explain_error(ProcessPart(processes[pid].name), error)

@@ -29,7 +29,7 @@ ROOT, USER = 0, 1000
 def test_step_is_for_this_host_unless_every_privilege_was_denied(
     incident, monkeypatch, uid, may_trace, how, command, search
 ):
-    def deny(_pid):
+    def deny(_pid, _sockets):
         raise PermissionError
 
     async def resolve_nothing(_hosts):
