@@ -221,13 +221,12 @@ class GoProcess:
         Copy a goroutine's stack, and unwind it if it holds still.
 
         Returns:
-            None if it has exited.
+            None if it has exited, or the stack of a newer goroutine that has its g by now.
         """
         self.check_time()
-        wanted_id = goroutine.id
         for _ in range(_MAX_READS):
             goroutine = self.read_goroutine(goroutine.address)
-            if goroutine.id != wanted_id or goroutine.status in _GONE:
+            if goroutine.status in _GONE:
                 return None
             sp, end = goroutine.sp, goroutine.stack_end
             is_in_stack = max(goroutine.stack_start, end - _MAX_STACK_BYTES) <= sp < end

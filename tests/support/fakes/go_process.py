@@ -116,7 +116,7 @@ class FakeGoMemory(ProcessMemory):
         self._next_page = HEAP
         self._spans = {}
         self._goroutines = []
-        self._list = self.allocate(PAGE_BYTES)
+        self.goroutine_array = self.allocate(PAGE_BYTES)
         self.put(_ALL_SPANS, _SPANS)
         self.put(_GENERATION, GENERATION, _ALL_SPANS, 1, 8192, 0, 0, 0, 0, _ARENA_INDEX)
         self.main = self.add_goroutine("runtime.gopark", "main.main", "runtime.main")
@@ -136,8 +136,8 @@ class FakeGoMemory(ProcessMemory):
         goroutine = FakeGoroutine(self, functions)
         self._goroutines.append(goroutine.address)
         goroutine.change(**{"id": len(self._goroutines), "status": Status.WAITING} | fields)
-        self.put(self._list, *self._goroutines)
-        self.put(_ALL_GOROUTINES, self._list, len(self._goroutines), PAGE_BYTES // 8)
+        self.put(self.goroutine_array, *self._goroutines)
+        self.put(_ALL_GOROUTINES, self.goroutine_array, len(self._goroutines), PAGE_BYTES // 8)
         return goroutine
 
     def write(self, address, data):
