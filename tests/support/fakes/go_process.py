@@ -130,6 +130,8 @@ class FakeGoMemory(ProcessMemory):
 
     def set_generation(self, generation):
         self.put(_GENERATION, generation)
+        for start in self._spans:
+            self.change_span(start, sweepgen=generation)
 
     def add_goroutine(self, *functions, **fields):
         """Add a waiting goroutine that is in these functions, innermost first."""

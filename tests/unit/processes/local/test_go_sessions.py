@@ -220,7 +220,7 @@ def test_nothing_is_dropped_with_an_unknown_client():
 
 def test_nothing_is_known_before_the_first_collection():
     process = Process()
-    process.put_session(process.allocate(64, NEW, sweepgen=0))
+    process.put_session(process.allocate(64, NEW))
     process.set_generation(0)
 
     assert process.read_state() is NOT_KNOWN
