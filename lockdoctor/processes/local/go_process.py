@@ -174,13 +174,11 @@ class GoProcess:
                     continue
                 main, last = read_word(array), read_word(array + (length - 1) * WORD_BYTES)
                 if last and read_word(main + own) == main and self.read_goroutine(main).id == 1:
-                    # runtime.allgptr has the same array, and any two numbers may follow it. But
-                    # only the true length ends at the last goroutine.
-                    is_whole = length == capacity or not read_word(array + length * WORD_BYTES)
-                    found.append((length, is_whole, address + index * WORD_BYTES, main))
+                    found.append((length, address + index * WORD_BYTES, main))
         if not found:
             raise ProcessReadError("its goroutines were not found")
-        return max(found)[2:]
+        # runtime.allgptr has the same array, and any two numbers may follow it.
+        return max(found)[1:]
 
     def read_goroutine(self, address: int) -> Goroutine:
         return Goroutine(address, *self.program.goroutine.read(self.memory, address))

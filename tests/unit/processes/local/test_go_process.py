@@ -4,7 +4,7 @@ import pytest
 
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local.go_heap import PAGE_BYTES, SlotState
-from tests.support.fakes.go_process import FakeGoMemory
+from tests.support.fakes.go_process import FRAME_BYTES, GLOBALS, FakeGoMemory
 
 RUNNING = 2
 
@@ -73,6 +73,34 @@ def test_list_is_read_again_if_it_has_outgrown_its_array():
     memory.after_reading([old_array], grow)
 
     assert [goroutine.id for goroutine in process.list_goroutines()] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("decoy", ["shorter", "longer", "without main", "of other things"])
+def test_only_the_runtimes_own_slice_is_taken_for_the_list(decoy):
+    memory = FakeGoMemory()
+    worker = memory.add_goroutine("main.work")
+    workers, things, thing = map(memory.allocate, (32, 32, 480))
+    memory.put(workers, *[worker.address] * 4)
+    memory.put(things, *[thing] * 4)
+    memory.put(thing, 1)  # where a goroutine has its ID
+    slices = {
+        "shorter": (memory.goroutine_array, 2, 9),
+        "longer": (memory.goroutine_array, 4, 9),
+        "without main": (workers, 4, 4),
+        "of other things": (things, 4, 4),
+    }
+    memory.put(GLOBALS + 64, *slices[decoy])
+
+    assert [goroutine.id for goroutine in memory.open().list_goroutines()] == [1, 2, 3]
+
+
+def test_stack_that_ends_too_early_is_not_unwound():
+    memory = FakeGoMemory()
+    worker = memory.add_goroutine("runtime.gopark", "main.work", "main.serve")
+    memory.put(worker.frames[0] + FRAME_BYTES, memory.program.add_function("runtime.goexit") + 1)
+    process = memory.open()
+
+    assert process.read_stack(process.read_goroutine(worker.address)).frames is None
 
 
 def test_list_with_a_gap_is_not_taken_for_all_goroutines():
