@@ -74,7 +74,9 @@ class _File:
                 scopes = list(self.list_scopes(node))
                 scope = self.tree if (scopes[0], name) in declared else scopes[0]
                 if name.startswith("self."):
-                    scope = next((it for it in scopes if isinstance(it, ast.ClassDef)), scope)
+                    scope = next(
+                        (outer for outer in scopes if isinstance(outer, ast.ClassDef)), scope
+                    )
                 bindings[scope, name].append(value)
         return bindings
 
@@ -155,7 +157,11 @@ class PythonClients:
             case ast.Call(function):
                 values, rest = [function], ("()", *rest)
             case ast.Name(name):
-                scopes = (it for it in file.list_scopes(value) if not isinstance(it, ast.ClassDef))
+                scopes = (
+                    scope
+                    for scope in file.list_scopes(value)
+                    if not isinstance(scope, ast.ClassDef)
+                )
                 values = file.find_values(name, scopes)
             case ast.FunctionDef() if rest[:1] == ("()",):
                 returns = (node for node in ast.walk(value) if isinstance(node, ast.Return))
@@ -167,7 +173,11 @@ class PythonClients:
         self, file: _File, values: Iterable[_Value], rest: tuple[str, ...], steps: int
     ) -> bool:
         # A client that is created on first use starts as None.
-        real = [it for it in values if not (isinstance(it, ast.Constant) and it.value is None)]
+        real = [
+            value
+            for value in values
+            if not (isinstance(value, ast.Constant) and value.value is None)
+        ]
         return bool(real) and all(self._is_client(file, value, rest, steps) for value in real)
 
     def _is_imported_client(

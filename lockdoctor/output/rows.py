@@ -358,7 +358,7 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     free_rows = max(1, max_rows - len(singles))
     for fold in folds[free_rows:]:
         folds[free_rows - 1].add(fold)
-    return [_Fold(None, it.lock.name, [(it, [it.lock])]) for it in singles] + folds[:free_rows]
+    return [_Fold(None, row.lock.name, [(row, [row.lock])]) for row in singles] + folds[:free_rows]
 
 
 def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:

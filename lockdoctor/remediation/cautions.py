@@ -241,7 +241,9 @@ def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
             yield BOTH_JOBS_RUN
     if any(target.approved_holds and not target.frees_lock for target in targets):
         yield "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
-    if keyless := [it for it in targets if not (it.approved_holds or it.is_dropped)]:
+    if keyless := [
+        target for target in targets if not (target.approved_holds or target.is_dropped)
+    ]:
         yield _describe_keyless(keyless)
 
 

@@ -114,7 +114,11 @@ class CycleFinder:
             seen |= pending
             locks, has_hidden_keys = await self._read_locks(pending)
             is_hidden |= has_hidden_keys
-            held = [it for it in locks if it.keys[0].lease_id in pending and it.name not in queues]
+            held = [
+                lock
+                for lock in locks
+                if lock.keys[0].lease_id in pending and lock.name not in queues
+            ]
             for batch in batched(held, MAX_CONCURRENT_QUEUES, strict=False):
                 found = await asyncio.gather(*map(self._read_queue, batch))
                 queues |= {queue.lock.name: queue for queue in found}
@@ -135,7 +139,9 @@ class CycleFinder:
         context, is_hidden = self._context, False
         # A role that may not list a lease's keys still sees those in the scanned queues.
         queues = [queue for session in sessions for queue in self._blocked.get(session, ())]
-        for sample in [it async for it in context.cluster.read_leases(sessions, with_keys=True)]:
+        for sample in [
+            reply async for reply in context.cluster.read_leases(sessions, with_keys=True)
+        ]:
             match sample:
                 case FailedSample(reason=NoSampleReason.DENIED) | LeaseSample(attached_keys=None):
                     is_hidden = True
@@ -193,7 +199,9 @@ class CycleFinder:
 def _select_cycle(queues: Iterable[Queue], lock: Lock) -> CycleFound | None:
     """Return the cycle of several sessions that a lock is in."""
     # A holder's own key in its queue is a rewrite or a self-deadlock, which the lease's keys show.
-    others = (Queue(it.lock, set(it.sessions) - {it.lock.keys[0].lease_id}) for it in queues)
+    others = (
+        Queue(queue.lock, set(queue.sessions) - {queue.lock.keys[0].lease_id}) for queue in queues
+    )
     for cycle in find_cycles(others):
         if lock.id in cycle.locks:
             holders = {wait.lock.name: wait.lock.keys[0] for wait in cycle.waits}

@@ -90,7 +90,9 @@ def group_targets(plan: RevokePlan) -> list[Sequence[Target]]:
             by_verdict[target.verdict].append(target)
     selected = [target for target in plan.targets if target.approved_holds or not target.process]
     together = [target for target in selected if not target.cycle]
-    alone = [it for it in selected if it.cycle] + [it for it in plan.offered if it.approved_holds]
+    alone = [chosen for chosen in selected if chosen.cycle] + [
+        offer for offer in plan.offered if offer.approved_holds
+    ]
     # The questions about one cycle follow each other, under its table.
     by_cycle = defaultdict(list)
     for target in alone:
@@ -108,8 +110,8 @@ def _group_by_process(plan: RevokePlan) -> Iterator[list[Target]]:
             by_process[target.process].append(target)
     for targets in by_process.values():
         # Without the collector's answer, the surest are those that the policy selected.
-        surest = [it for it in targets if it.is_dropped] or [
-            it for it in targets if not it.needs_answer
+        surest = [member for member in targets if member.is_dropped] or [
+            member for member in targets if not member.needs_answer
         ]
         leases = {target.lease_id for target in surest}
         yield from (surest, [target for target in targets if target.lease_id not in leases])

@@ -79,12 +79,12 @@ class CodeSearch(NamedTuple):
             grant_languages: Also list the calls that grant leases in these; "" stands for any.
         """
         tree, scanned = SourceTree(self.root, self.limit), sorted(set(scanned))
-        unanswered = {it.lock.id: it.holder for it in locks if it.needs_text_search}
+        unanswered = {lock.lock.id: lock.holder for lock in locks if lock.needs_text_search}
         mentions = find_mentions(tree, unanswered, scanned) if unanswered else {}
         grants = list_lease_grants(tree, grant_languages) if grant_languages else []
         names = [
-            WantedName(it.lock.name, it.holder, measure_shared_bytes(it.lock.name, scanned))
-            for it in locks
+            WantedName(lock.lock.name, lock.holder, measure_shared_bytes(lock.lock.name, scanned))
+            for lock in locks
         ]
         lines = dict.fromkeys(line for found in mentions.values() for line in found.places)
         matches = [*list_mentions(lines), *list_constants(lines), *grants]

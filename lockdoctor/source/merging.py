@@ -61,8 +61,8 @@ def _join_calls(lint: LintPlaces, followed: IdentifierPlaces) -> list[ListedPlac
     known = {place.function_id for place in lint.listed.places}
     # The process can point to `main` for its session, and the identifier search for the name.
     callers = {place.function_id for place in lint.listed.places if place.role is not Role.TRACED}
-    added = [it for it in followed.holders if it.function_id not in callers]
-    added = [it for it in added if it.function_id not in lint.ruled_out]
+    added = [place for place in followed.holders if place.function_id not in callers]
+    added = [place for place in added if place.function_id not in lint.ruled_out]
     helpers = [place for place in added if place.function_id in lint.helpers]
     added = [place for place in added if place not in helpers]
     if added or not known:  # otherwise lint has followed the helpers too

@@ -64,10 +64,12 @@ def add_stacks(
         if dumps not in indexes:
             indexes[dumps] = _index_dumps(dumps, owners, program, lists.values())
         creator_id = owners.dumps[dumps[-1]].counts.opened_by.get(key.lease_id)
-        spans = frozenset((it.file, it.held_lines) for it in holders)
+        spans = frozenset((holder.file, holder.held_lines) for holder in holders)
         found, hidden_count = indexes[dumps].find(spans, creator_id)
         # If the creator is all that was found, its own stack says more.
-        if any(creator is None or it.frames != creator.frames[:MAX_STACK_FRAMES] for it in found):
+        if any(
+            creator is None or stack.frames != creator.frames[:MAX_STACK_FRAMES] for stack in found
+        ):
             with_stacks[lock.lock.id] = replace(listed, stacks=found, hidden_stacks=hidden_count)
     return with_stacks
 
@@ -116,7 +118,9 @@ class _Locator:
             self._acquisitions[acquisition.file].append(acquisition)
         places = [place for listed in lists for place in listed.places]
         self._helpers = {place for place in places if place.is_helper}
-        self._lock_calls = {(it.file, it.line) for it in places if it.role is Role.HOLDER}
+        self._lock_calls = {
+            (listed.file, listed.line) for listed in places if listed.role is Role.HOLDER
+        }
         self._held_lines: dict[str, set[range]] = defaultdict(set)
         for place in places:
             self._held_lines[place.file].add(place.held_lines)
@@ -140,7 +144,9 @@ class _Locator:
         return _Position(frames[:MAX_STACK_FRAMES], spans)
 
     def _find_spans(self, frame: CodePlace) -> list[_Span]:
-        return [(frame.file, it) for it in self._held_lines[frame.file] if frame.line in it]
+        return [
+            (frame.file, lines) for lines in self._held_lines[frame.file] if frame.line in lines
+        ]
 
     def _is_lock_call(self, frame: CodePlace) -> bool:
         is_in_helper = any(helper.is_in_function_of(frame) for helper in self._helpers)

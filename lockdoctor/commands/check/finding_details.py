@@ -44,7 +44,11 @@ def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
     headline, *evidence = describe_in_full(block)
     # The locks of a cycle have no entries of their own, which would repeat its steps.
     own = (member.finding for member in block.members[:MAX_ROWS])
-    evidence += (finding_summary(it, report) for it in own if it.verdict.is_finding)
+    evidence += (
+        finding_summary(own_finding, report)
+        for own_finding in own
+        if own_finding.verdict.is_finding
+    )
     yield f"{finding.verdict.severity.name}: {headline}"
     yield from (f"  {line}" for line in (*evidence, *block_lines(block), *login_lines(block)))
 

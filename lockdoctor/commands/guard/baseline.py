@@ -66,7 +66,9 @@ def apply_baseline(
     used: set[_Pattern] = set()
     accepted: set[int] = set()
     # Those that fit two kinds come last, or they could use up the only entry that fits another.
-    for position, leftover in sorted(enumerate(leftovers), key=lambda it: it[1].has_guessed_kind):
+    for position, leftover in sorted(
+        enumerate(leftovers), key=lambda pair: pair[1].has_guessed_kind
+    ):
         kinds = _GUESSED_KINDS if leftover.has_guessed_kind else (leftover.kind,)
         name = _escaped_name(leftover)
         matching = [pattern for kind in kinds for pattern in index.matching(kind, name)]

@@ -126,12 +126,16 @@ def render_revoke_plan(
     unasked = together if will_prompt else targets
     is_alone = not targets[1:]
     # A question about a process's sessions counts them, and their IDs mean nothing to the user.
-    rows = [it for it in targets if it.approved_holds or not (will_prompt and it.process)]
+    rows = [
+        target
+        for target in targets
+        if target.approved_holds or not (will_prompt and target.process)
+    ]
     overview: list[RenderableType] = [_build_table(rows, plan)] if rows else []
     overview += map(Text, _list_usual_lengths(unasked))
     doubts = (*list_doubts(unasked, is_alone=is_alone), *list_healthy_uses(targets))
     effects = list_effects(
-        [] if will_prompt else [it for it in targets if not it.alternative], plan
+        [] if will_prompt else [target for target in targets if not target.alternative], plan
     )
     # Blocks are separated by a blank line, and empty blocks are dropped.
     blocks: list[Sequence[RenderableType]] = [
@@ -146,7 +150,11 @@ def render_revoke_plan(
             *map(Text, list_facts(unasked, is_alone=is_alone)),
             *(Text(doubt, style="yellow") for doubt in doubts),
         ],
-        [Text(f"{format_target_name(it)}: {describe_cycle(it)}") for it in unasked if it.cycle],
+        [
+            Text(f"{format_target_name(target)}: {describe_cycle(target)}")
+            for target in unasked
+            if target.cycle
+        ],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
         [Text(and_more(len(plan.refused) - MAX_REFUSALS, "more refusal", JSON_HINT))]
         if plan.refused[MAX_REFUSALS:]
@@ -364,7 +372,7 @@ def _render_refusal(refusal: Refusal, commands: RevokeSuggestions) -> Parts:
         yield NoWrapText(f"    {line}")
         return
     yield indented(format_refusal_reasons(refusal.reasons))
-    if choice := next((it for it in refusal.reasons if isinstance(it, NeedsHow)), None):
+    if choice := next((reason for reason in refusal.reasons if isinstance(reason, NeedsHow)), None):
         lines = ((how, commands.override_refusal(refusal, how)) for how in choice.list_actions())
         if steps := [Step(choice.labels[how], line) for how, line in lines if line]:
             yield StepList(steps)
@@ -503,7 +511,9 @@ def render_revoke_summary(
     plan = report.plan
     totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)
     totals["not attempted"] = len(plan.targets) - len(report.results)
-    summed_up = [it for it in report.results if is_summed_up(it, plan, has_prompted=has_prompted)]
+    summed_up = [
+        result for result in report.results if is_summed_up(result, plan, has_prompted=has_prompted)
+    ]
     yield from _render_causes([result for result in summed_up if result.result in _UNCHANGED])
     sessions = list(_list_spared_sessions(plan, commands)) if has_prompted else []
     if revoked := sum(result.result is Result.DONE for result in summed_up):

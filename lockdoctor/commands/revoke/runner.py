@@ -334,11 +334,14 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
     """Return the message that says why a plan was not executed, and how to execute it."""
     text = NOTHING_CHANGED
     targets = (*plan.targets, *plan.offered)
-    is_blocked = any(hold.may_be_blocked_worker for it in targets for hold in it.approved_holds)
+    is_blocked = any(
+        hold.may_be_blocked_worker for target in targets for hold in target.approved_holds
+    )
     # No flag lets a script choose as the prompt would, delete a companion key alone, or end a
     # session because it is dropped.
     needs_person = any(
-        it.question or it.is_dropped or (it.needs_how_in_script and it.others) for it in targets
+        target.question or target.is_dropped or (target.needs_how_in_script and target.others)
+        for target in targets
     )
     # A script would also ignore most of what spares a session here.
     may_suggest_yes = not (is_blocked or needs_person or plan.spared_sessions.keys() & _FROM_MEMORY)

@@ -19,7 +19,10 @@ MAX_SHOWN = 20
 def keep_recent(known: Iterable[EndedFinding], report: Report) -> tuple[EndedFinding, ...]:
     """Add the findings that a report resolves, each once, and drop those older than a day."""
     # These include what ended while the server was not running.
-    resolved = (EndedFinding(it, it.ended_at or report.ended_at, None) for it in report.resolved)
+    resolved = (
+        EndedFinding(finding, finding.ended_at or report.ended_at, None)
+        for finding in report.resolved
+    )
     findings: dict[object, EndedFinding] = {}
     for ended in (*known, *resolved):
         if report.ended_at - ended.ended_at < DAY_S:

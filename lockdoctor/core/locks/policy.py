@@ -267,7 +267,7 @@ class LockSettings(NamedTuple):
         """Whether the limit in effect is the `max_hold` of a [[lock]] with the exact name."""
         named = (table.limits for table in self.lock_tables if table.scope is Scope.NAME)
         limit_s = self.thresholds.max_hold_s
-        return limit_s is not None and any(it.get("max_hold_s") == limit_s for it in named)
+        return limit_s is not None and any(limits.get("max_hold_s") == limit_s for limits in named)
 
     @property
     def is_declared_job(self) -> bool:

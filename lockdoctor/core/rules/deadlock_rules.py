@@ -353,7 +353,11 @@ def _name_locks(cycle: Cycle) -> tuple[bytes, ...]:
 
 def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
     """Put the deadlock's verdict first. Only a self-deadlock explains why the lock is held."""
-    own = [it for it in report.verdicts if deadlock.part or it.kind not in FLAGGING_VERDICTS]
+    own = [
+        verdict
+        for verdict in report.verdicts
+        if deadlock.part or verdict.kind not in FLAGGING_VERDICTS
+    ]
     # Clear `waits_for`, which normally prevents a waiting holder from being freed. Every holder in
     # a cycle is waiting, so with that protection none of them could ever be freed.
     return replace(report, verdicts=(deadlock.verdict, *own), waits_for=None, cycle=deadlock.part)

@@ -72,7 +72,9 @@ class Cycle(Struct, frozen=True, dict=True):
         by_waiter = defaultdict(list)
         for wait in self.waits:
             by_waiter[wait.waiter].append(wait)
-        counts = Counter(session for it in self.waits for session in (it.waiter, it.waits_for))
+        counts = Counter(
+            session for edge in self.waits for session in (edge.waiter, edge.waits_for)
+        )
         starts = sorted(counts, key=lambda session: (-counts[session], session))
         rings = (_find_ring(start, by_waiter) for start in starts[:MAX_SEARCH_STARTS])
         return min(rings, key=lambda ring: (len(ring), _list_waits(ring)))

@@ -157,10 +157,14 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         # The blocked-queue verdict is attached to the first waiter, but it is the holder that the
         # user would free.
         return frozenset(
-            it.kind
-            for it in self.report.verdicts
-            if it.severity
-            if (self.is_holder if it.kind is VerdictKind.BLOCKED_QUEUE else it in self.verdicts)
+            verdict.kind
+            for verdict in self.report.verdicts
+            if verdict.severity
+            if (
+                self.is_holder
+                if verdict.kind is VerdictKind.BLOCKED_QUEUE
+                else verdict in self.verdicts
+            )
         )
 
     @property

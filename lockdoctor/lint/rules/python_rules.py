@@ -551,7 +551,9 @@ class _LockTracker:
         after = [self._walk_statements(body, held=before, guarded=guarded) for body in bodies]
         # As after an `if`, the lock is held only if it is after every case that goes on.
         going_on = [
-            it for it, body in zip(after, bodies, strict=True) if not isinstance(body[-1], _JUMPS)
+            is_held
+            for is_held, body in zip(after, bodies, strict=True)
+            if not isinstance(body[-1], _JUMPS)
         ]
         return all(going_on) if going_on else before
 

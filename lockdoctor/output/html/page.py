@@ -257,7 +257,9 @@ def _subject_sections(report: Report) -> Iterator[Markup]:
     yield from _banners(alarm_messages(report))
     yield from (render_lock_article(lock, report) for lock in report.all_locks)
     yield from (_session_article(session, report) for session in report.sessions)
-    yield from (_finding_card(it, lock_title) for it in list_blocks(report) if not it.finding.lock)
+    yield from (
+        _finding_card(block, lock_title) for block in list_blocks(report) if not block.finding.lock
+    )
     yield _line_card(source_lines(report), report)
     yield from _banners(coverage_messages(report))
     yield from _detail_sections(report)

@@ -94,14 +94,18 @@ class Block(Struct, frozen=True, dict=True):
     def holder(self) -> list[HolderLine]:
         """The Holder lines; empty if the process is unknown and no search was made."""
         if self.finding.is_cycle:
-            return merge_lines(((it, it.holder) for it in self.members), len(self.members))
+            return merge_lines(
+                ((member, member.holder) for member in self.members), len(self.members)
+            )
         return holder_lines(self.finding, self.report)
 
     @cached_property
     def code(self) -> list[HolderLine]:
         """The State, Code, Stack and Fix lines."""
         if self.finding.is_cycle:
-            return merge_lines(((it, it.code) for it in self.members), len(self.members))
+            return merge_lines(
+                ((member, member.code) for member in self.members), len(self.members)
+            )
         finding = underlying_leak(self.finding)
         return [*state_lines(finding.lock), *code_lines(finding, self.report)]
 
@@ -176,13 +180,15 @@ def list_separate_findings(report: Report) -> Sequence[Finding]:
     """Return the findings, except those on the holds in a cycle, which its block explains."""
     if not report.cycles:
         return report.located_findings
-    return [it for it in report.located_findings if not it.is_part_of_cycle]
+    return [finding for finding in report.located_findings if not finding.is_part_of_cycle]
 
 
 def explain_cycle(members: Sequence[Block]) -> list[HolderLine]:
     """Return a line for each thing that is known of some holds in a cycle."""
-    texts = ((it, explain_own_hold(it.finding.lock)) for it in members if it.finding.lock)
-    return merge_lines(((it, [HolderLine(NOTE, text)]) for it, text in texts if text), 0)
+    texts = (
+        (member, explain_own_hold(member.finding.lock)) for member in members if member.finding.lock
+    )
+    return merge_lines(((member, [HolderLine(NOTE, text)]) for member, text in texts if text), 0)
 
 
 def merge_lines(
@@ -207,7 +213,9 @@ def merge_lines(
 def unflagged_lines(report: Report) -> list[HolderLine]:
     """Return the Holder and Code lines of the first few locks that have no finding."""
     blocks = islice(_list_unflagged_blocks(report), MAX_UNFOLDED)
-    return merge_lines(((it, [*it.holder, *it.code]) for it in blocks), report.lock_count)
+    return merge_lines(
+        ((block, [*block.holder, *block.code]) for block in blocks), report.lock_count
+    )
 
 
 def unknown_key_lines(report: Report) -> list[HolderLine]:

@@ -154,7 +154,9 @@ def _describe_search(report: Report, lock: LockReport | None) -> Iterator[Holder
     ]
     exited = "have exited, or " if lacks_keepalives(lock) else ""
     elsewhere = f"It may {exited}be {_name_unsearched(report)}"
-    if possible := [it for it in _list_possible(report, lock) if it.name not in unread]:
+    if possible := [
+        process for process in _list_possible(report, lock) if process.name not in unread
+    ]:
         hints = _UNCONNECTED_HINT if report.user_flags.has_local else ""
         hints += "" if report.window_s else _NO_WAIT_HINT
         text = f"not found. {elsewhere}, or be {_join_alternatives(possible)}.{hints}"

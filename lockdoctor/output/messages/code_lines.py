@@ -105,7 +105,7 @@ def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
     if state and state.stack:  # it is the holder's own, whereas a dump's may be any goroutine's
         listed, waits = replace(listed, stacks=()), []
     if waits:  # a creator that is in Lock would be listed twice
-        stacks = (it for it in listed.stacks if it.basis is StackBasis.FUNCTION)
+        stacks = (stack for stack in listed.stacks if stack.basis is StackBasis.FUNCTION)
         listed = replace(listed, stacks=tuple(stacks))
     # Other locks, and other functions, share this code. Only a stack shows which hold it leaked.
     is_shared = is_in_cycle or (finding.lock is not None and len(listed.places) > 1)
@@ -275,7 +275,7 @@ def _doubt(finding: Finding, listed: CodeList) -> str:
     """Say why the holder's process confirmed none of the places; "" if that does not help."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
     # The stack of the session's creator says more. Any other goroutine confirms nothing.
-    if undecided is None or any(it.basis is not StackBasis.FUNCTION for it in listed.stacks):
+    if undecided is None or any(stack.basis is not StackBasis.FUNCTION for stack in listed.stacks):
         return ""
     if undecided.why is CodeDoubt.OTHER_SOURCE:
         return f"Not confirmed: {undecided.describe_doubt()}"

@@ -37,8 +37,8 @@ def list_lock_waits(
         return []
     # Both jobs of a deadlock can run in one process, so narrow its stacks down to this lock's.
     waiting, creator = dumps[-1].in_lock, dumps[-1].opened_by.get(lease_id)
-    waiting = [it for it in waiting if _is_under_lock(it, places)] or waiting
-    waiting = [it for it in waiting if creator in it.numbers] or waiting
+    waiting = [waiters for waiters in waiting if _is_under_lock(waiters, places)] or waiting
+    waiting = [waiters for waiters in waiting if creator in waiters.numbers] or waiting
     return sorted(waiting, key=lambda waiters: -waiters.wait.at_least_s)
 
 

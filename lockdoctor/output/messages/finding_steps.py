@@ -160,7 +160,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
         return None
     label, note = "Free the lock", "asks first"
     # A hold may be late only because it waited for a lock. In a cycle, `revoke` asks which it is.
-    if finding.cycle or any(lock.lock.name in it for it in report.session_waits.retry_cycles):
+    if finding.cycle or any(lock.lock.name in cycle for cycle in report.session_waits.retry_cycles):
         label = "If it has leaked or is deadlocked"
     elif classify_finding(finding) in UNPROVEN or lock.has_waited:
         label = "If it has leaked"
@@ -193,7 +193,9 @@ def is_offered(lock: LockReport, report: Report) -> bool:
     """Return whether a `revoke` of the lock's prefix would ask about it, and is good advice."""
     is_poor_advice = lock.is_presumed_leader or commands.is_rewritten_often(lock)
     # A long TTL alone is no reason to free a lock.
-    is_stuck = lock.is_not_kept_alive or any(it.kind in STUCK_VERDICTS for it in lock.verdicts)
+    is_stuck = lock.is_not_kept_alive or any(
+        verdict.kind in STUCK_VERDICTS for verdict in lock.verdicts
+    )
     return is_stuck and not is_poor_advice and is_asked_by_prefix(lock, report.notes)
 
 
@@ -209,7 +211,7 @@ def ask_about_each(
         # Without this history, nothing proves a hold's age, and a limit would excuse every hold.
         flags |= {"--max-hold": None, "--critical-hold": None}
     # It also asks about a suspect that is not a finding yet.
-    asked = (it for it in report.recognized_groups if it.has_finding or it.leak)
+    asked = (group for group in report.recognized_groups if group.has_finding or group.leak)
     command = commands.revoke_command(
         user_flags, (), flags, prefixes=prefixes, count=count_covered_locks(asked)
     )

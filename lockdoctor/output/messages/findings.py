@@ -123,7 +123,9 @@ def underlying_leak(finding: Finding) -> Finding:
 def find_own_finding(lock: LockReport) -> Finding:
     """Return the verdict on a lock's hold apart from any cycle. It may not be a finding yet."""
     own = [verdict for verdict in lock.verdicts if verdict.kind is not VerdictKind.DEADLOCK]
-    return Finding(next((it for it in own if it.kind in FLAGGING_VERDICTS), own[0]), lock)
+    return Finding(
+        next((verdict for verdict in own if verdict.kind in FLAGGING_VERDICTS), own[0]), lock
+    )
 
 
 def finding_text(finding: Finding, report: Report, *, with_hedge: bool = True) -> str:
@@ -206,8 +208,10 @@ def build_headline(finding: Finding, report: Report) -> Headline:
 
 def _cycle_headline(lock: LockReport, part: CyclePart, reason: str, report: Report) -> Headline:
     """Name a cycle's locks, but only count its jobs that are within their limits."""
-    others = (it for it in report.cycles.get(part.first_lock, ()) if it.lock.id != lock.lock.id)
-    jobs = {it.lock.name for it in others if it.cycle and it.cycle.is_within_own_limit}
+    others = (
+        other for other in report.cycles.get(part.first_lock, ()) if other.lock.id != lock.lock.id
+    )
+    jobs = {other.lock.name for other in others if other.cycle and other.cycle.is_within_own_limit}
     if part.is_within_own_limit:  # the finding is on such a job only if the cycle has no other lock
         jobs.clear()
     names = [name for name in part.locks if name not in jobs]
@@ -343,7 +347,11 @@ def _describe_impact(
 def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -> str:
     """Return one sentence on the probable cause of a session leak."""
     # Some of the sessions gave up on `leak.locks`. They outlive the hold that they waited behind.
-    stuck = {it.lock.name for it in report.lock_groups if it.is_blocking and not it.is_released}
+    stuck = {
+        group.lock.name
+        for group in report.lock_groups
+        if group.is_blocking and not group.is_released
+    }
     if names := [brief_name(lock) for lock in leak.locks if lock in stuck]:
         return f"Waiters on {join_names(names)} give up without closing their sessions."
     if leak.locks:

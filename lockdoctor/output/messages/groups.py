@@ -96,7 +96,9 @@ def group_locks(report: Report, locks: Sequence[LockReport] | None = None) -> li
         if situation in _WITH_EXPIRY:
             key += not lock.slow_expiry, lock.is_not_kept_alive
         groups.setdefault(key, Group(situation, [])).locks.append(lock)
-    return sorted(groups.values(), key=lambda it: (-it.verdict.severity, it.situation.value))
+    return sorted(
+        groups.values(), key=lambda group: (-group.verdict.severity, group.situation.value)
+    )
 
 
 def explain_group(group: Group, report: Report) -> str:
@@ -152,7 +154,11 @@ def summarize_findings(groups: Sequence[Group], report: Report) -> str:
         cycles = {lock.cycle.first_lock for lock in group.locks if lock.cycle}
         counts[noun] += len(cycles if group.situation is Situation.CYCLE else group.locks)
     phrases = {noun: count(number, noun) for noun, number in counts.items()}
-    if retrying := sum(len(it.locks) for it in groups if it.situation is Situation.RETRIES):
+    if retrying := sum(
+        len(retry_group.locks)
+        for retry_group in groups
+        if retry_group.situation is Situation.RETRIES
+    ):
         phrases["long hold"] += f" ({retrying:,} in a cycle of waits)"
     return f"{join_words([*phrases.values(), *dict.fromkeys(_name_other_findings(report))])}."
 
@@ -166,4 +172,6 @@ def _name_other_findings(report: Report) -> Iterator[str]:
 
 def has_session_leak(report: Report) -> bool:
     """Return whether a session leak is among the findings."""
-    return any(it.is_finding and it.kind in SESSION_LEAKS for it in report.session_verdicts)
+    return any(
+        verdict.is_finding and verdict.kind in SESSION_LEAKS for verdict in report.session_verdicts
+    )

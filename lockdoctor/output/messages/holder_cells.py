@@ -62,7 +62,7 @@ def list_holder_cells(locks: Sequence[LockReport], report: Report) -> Iterator[H
         key = None if lock.is_released else lock.lock.holder
         if key is None or not key.has_lease:
             yield HolderCell()
-        elif client := next((it for it in clients if key.lease_id in it.leases), None):
+        elif client := next((found for found in clients if key.lease_id in found.leases), None):
             yield _describe(client)
         elif seen := report.seen_holders.get(key.lease_id):
             yield HolderCell(name_seen_holder(seen))

@@ -43,7 +43,7 @@ class Remarks(Struct, frozen=True, dict=True):
 
     @cached_property
     def _short_names(self) -> dict[bytes, str]:
-        names = {it.lock.name: display_name(it.lock.name) for it in self.report.flagged_locks}
+        names = {lock.lock.name: display_name(lock.lock.name) for lock in self.report.flagged_locks}
         ends = Counter(map(last_segments, names.values()))
         return {raw: end for raw, name in names.items() if ends[end := last_segments(name)] == 1}
 

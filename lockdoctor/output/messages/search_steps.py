@@ -47,15 +47,19 @@ type Rerun = Callable[[Flags], str]
 
 def look_closer(findings: Sequence[Finding], report: Report) -> list[Step]:
     """Return the search that would add the most to some findings, and a line for py-spy or jcmd."""
-    held = [(it, it.lock) for it in findings if it.lock and it.lock.lock.holder]
+    held = [
+        (finding, finding.lock) for finding in findings if finding.lock and finding.lock.lock.holder
+    ]
     rerun: Rerun = partial(rescan_command, report)
     if is_one := len(findings) == len(held) == 1:
         rerun = partial(commands.show_command, held[0][1].lock, report.user_flags)
-    unknown = next((lock for it, lock in held if not is_holder_known(it, report)), None)
+    unknown = next((lock for finding, lock in held if not is_holder_known(finding, report)), None)
     search = _find_holder(unknown, report, rerun, is_one=is_one) if unknown else None
     # Once this host has been searched, look at what was found before going elsewhere.
     is_done_here = report.user_flags.has_local and not find_missing_privilege(report)
-    is_found = (is_holder_known(it, report) or has_candidates(it, report) for it in findings)
+    is_found = (
+        is_holder_known(finding, report) or has_candidates(finding, report) for finding in findings
+    )
     if search is None or (is_done_here and any(is_found)):
         search = _read_stacks(report, rerun) or _find_code(findings, report, rerun) or search
     return list(filter(None, (search, dump_stacks(report))))
@@ -136,7 +140,7 @@ def find_process(report: Report) -> Step:
 def _list_processes(report: Report) -> list[LocalProcess]:
     """Return the processes without a dump that are behind a finding, and each sole candidate."""
     clients = list(merge_clients(report)) if report.local_processes else []
-    processes = [it.local for it in clients if it.local and not it.dump]
+    processes = [client.local for client in clients if client.local and not client.dump]
     found: dict[int, LocalProcess] = {}
     for finding in report.located_findings if processes else ():
         leases = list_traced_leases(finding)
@@ -170,15 +174,21 @@ def _read_stacks(report: Report, rerun: Rerun) -> Step | None:
     user_flags = report.user_flags
     # Keep the endpoints that answered, or two steps would lead to each other.
     names = {dump.name for dump in report.processes}
-    read = [it for it in user_flags.pprof if it.partition("=")[0].removeprefix("http://") in names]
+    read = [
+        flag for flag in user_flags.pprof if flag.partition("=")[0].removeprefix("http://") in names
+    ]
     unread = (process for process in _list_processes(report) if process.why_unread)
     unread = (process for process in unread if not _has_dump_from_port(process, report))
     listeners = [*process.pprof_listeners for process in unread]
-    reachable = [f"{it.host}:{it.port}" for it in listeners if it.host]
+    reachable = [f"{listener.host}:{listener.port}" for listener in listeners if listener.host]
     # Only the user knows the address of a process in another network namespace.
-    isolated = [f"HOST:{it.port}" for it in listeners if not it.host]
+    isolated = [f"HOST:{listener.port}" for listener in listeners if not listener.host]
     for addresses, note in (reachable, ""), (isolated, "replace HOST"):
-        if new := [it for it in dict.fromkeys(addresses) if it not in {*user_flags.pprof, *names}]:
+        if new := [
+            address
+            for address in dict.fromkeys(addresses)
+            if address not in {*user_flags.pprof, *names}
+        ]:
             flags: Flags = {
                 "--source": user_flags.source or ".",
                 "--pprof": [*read, *new[:MAX_PORTS]],

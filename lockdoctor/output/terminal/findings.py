@@ -85,13 +85,15 @@ class FindingsTable(Struct, frozen=True):
     def __rich_console__(self, _: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         report, by_group = self.report, self._list_rows()
         rows = [*own for own in by_group]
-        stems = [it.lock.name if it.lock.stem is None else f"{it.lock.stem}*" for it in rows]
+        stems = [row.lock.name if row.lock.stem is None else f"{row.lock.stem}*" for row in rows]
         # A whole name can be pasted, so shorten it only if that makes room for something new.
         layouts = {
             directory: _fit(_build_columns(rows, directory), options.max_width)
             for directory in ("", *list_shared_directories(stems)[:1])
         }
-        directory, columns = max(layouts.items(), key=lambda it: _rate(it[1], options.max_width))
+        directory, columns = max(
+            layouts.items(), key=lambda layout: _rate(layout[1], options.max_width)
+        )
         where = f" Locks are under {directory}." if directory else ""
         yield Text(summarize_findings(self.groups, report), "bold")
         yield Text(f"{describe_sampling(report)}{where}\n")
@@ -212,7 +214,9 @@ def _build_columns(rows: Sequence[_Row], directory: str) -> list[Column]:
         Column("PID", [holder.pid or holder.name for holder in holders]),
         Column("LOG", list(logs)),
     ]
-    filled = (it._replace(cells=[cell or EMPTY_CELL for cell in it.cells]) for it in columns)
+    filled = (
+        column._replace(cells=[cell or EMPTY_CELL for cell in column.cells]) for column in columns
+    )
     return [column for column in filled if set(column.cells) != {EMPTY_CELL}]
 
 
@@ -222,14 +226,16 @@ def _fit(columns: Sequence[Column], width: int) -> list[Column]:
     for lost in (_SACRIFICES[:end] for end in range(len(_SACRIFICES) + 1)):
         hidden = {*lost, *(title for title, full in _STAND_INS.items() if full not in lost)}
         layouts.append([column for column in columns if column.title not in hidden])
-    fitting = [it for it in layouts if total_width(it) <= width]
-    fitting += (it for it in layouts if total_width([Column("LOCK", ()), *it[1:]]) <= width)
-    return (fitting or [[it for it in layouts[-1] if it.title != "HISTORY"]])[0]
+    fitting = [layout for layout in layouts if total_width(layout) <= width]
+    fitting += (
+        layout for layout in layouts if total_width([Column("LOCK", ()), *layout[1:]]) <= width
+    )
+    return (fitting or [[column for column in layouts[-1] if column.title != "HISTORY"]])[0]
 
 
 def _rate(columns: Sequence[Column], width: int) -> tuple[bool, int]:
     """Rank a layout by whether it fits, and then by the columns that no list can replace."""
-    return total_width(columns) <= width, sum(it.title in _SACRIFICES[3:] for it in columns)
+    return total_width(columns) <= width, sum(column.title in _SACRIFICES[3:] for column in columns)
 
 
 def _log_parts(

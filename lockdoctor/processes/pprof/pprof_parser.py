@@ -247,7 +247,7 @@ def _split_dumps(lines: Iterable[str]) -> Iterator[_Dump]:
             later = _Dump() if is_first else dump.split_before(goroutine)
             if dump.goroutines:
                 yield dump
-            dump, numbers = later, {it.number for it in later.goroutines}
+            dump, numbers = later, {later_goroutine.number for later_goroutine in later.goroutines}
         follows_crash = False
         dump.add(goroutine)
         if goroutine.state != _SCHEDULER_STATE:

@@ -57,7 +57,7 @@ class Candidate(Struct, frozen=True, kw_only=True):
     def is_dropped(self) -> bool:
         """Return whether the lease's process has dropped its Session."""
         facts = [contender.facts for contender in self.contenders] or [self.session_facts]
-        return any(it.session_state is SessionState.DROPPED for it in facts)
+        return any(fact.session_state is SessionState.DROPPED for fact in facts)
 
     @property
     def companion_keys(self) -> frozenset[bytes]:

@@ -118,7 +118,9 @@ def _find_cycle_end(target: Target, current: CurrentState) -> Iterator[Drift]:
     """
     others = {name: key for name, key in target.cycle.items() if key.lease_id != target.lease_id}
     held = {key.hold for key in current.keys.values()}
-    is_over = target.action is Action.REVOKE and held.isdisjoint(it.hold for it in others.values())
+    is_over = target.action is Action.REVOKE and held.isdisjoint(
+        other.hold for other in others.values()
+    )
     for name, key in others.items():
         if is_over or key.lease_id in current.ended_sessions:
             yield CycleEnded(name)

@@ -76,7 +76,9 @@ class Acquirer:
     @property
     def only_creates(self) -> bool:
         """Whether the call returns a new object, and nothing shows that it acquires a lock."""
-        acquires = any(it.call and it.function.name == self.call.name for it in self.behind[:1])
+        acquires = any(
+            step.call and step.function.name == self.call.name for step in self.behind[:1]
+        )
         return self.call.creates_object and not (acquires or self.is_scoped)
 
     @property
@@ -88,12 +90,16 @@ class Acquirer:
     @property
     def is_on_etcd(self) -> bool:
         """Whether it leads to a lock call through a file that mentions etcd."""
-        return not self.is_hand_made and any(it.function.file.mentions_etcd for it in self.chain)
+        return not self.is_hand_made and any(
+            step.function.file.mentions_etcd for step in self.chain
+        )
 
     def join(self, others: Mapping[Function, Acquirer]) -> None:
         """Take over what other parts of the name have shown about the functions behind the call."""
         known = [
-            (at, others[it.function]) for at, it in enumerate(self.behind) if it.function in others
+            (at, others[step.function])
+            for at, step in enumerate(self.behind)
+            if step.function in others
         ]
         self.spelled = self.passed.union(*(other.passed for _, other in known))
         chains = (self.behind[:at] + other.chain for at, other in known)
@@ -141,7 +147,7 @@ class AcquirerFinder:
         found: dict[Function, Acquirer] = {}
         tie_breaker: Part | None = None
         for part, text in self.list_parts(name)[:MAX_PARTS]:
-            better = [it.passed for it in (*rivals, *found.values()) if it.passed != part]
+            better = [other.passed for other in (*rivals, *found.values()) if other.passed != part]
             if any(map(name.is_own, better)):
                 # Following every namespace and common word would take most of the search's time.
                 if tie_breaker not in {None, part} or not self._adds_to(better, part, text, name):
@@ -169,7 +175,9 @@ class AcquirerFinder:
         for file in self._project.list_etcd_files():
             for call in Function(file.root).list_calls(says_acquire):
                 chain = (Step(find_function(call.code), call),)
-                has_any_name = call.arguments and not any(it.is_string for it in call.arguments)
+                has_any_name = call.arguments and not any(
+                    argument.is_string for argument in call.arguments
+                )
                 if has_any_name and not chain[0].function.is_test and is_wrapper(chain):
                     yield chain
 
@@ -181,12 +189,16 @@ class AcquirerFinder:
         level = [Acquirer(function, call, None, behind, hops=0)]
         users: dict[Function, Acquirer] = {}
         for _ in range(MAX_WRAPPERS):
-            callers = [it for wrapper in level for it in self._list_callers(wrapper, name)]
+            callers = [caller for wrapper in level for caller in self._list_callers(wrapper, name)]
             users = {
-                it.function: it for it in reversed(callers) if not is_wrapper(it.chain)
+                caller.function: caller
+                for caller in reversed(callers)
+                if not is_wrapper(caller.chain)
             } | users
-            level = [it for it in callers if is_wrapper(it.chain)][:MAX_PARTS]
-        return sorted(users.values(), key=lambda it: (it.function.file.path, it.call.code.start))
+            level = [caller for caller in callers if is_wrapper(caller.chain)][:MAX_PARTS]
+        return sorted(
+            users.values(), key=lambda user: (user.function.file.path, user.call.code.start)
+        )
 
     def find_mentioning(self, files: set[File], name: Name, start: int) -> dict[File, int]:
         """
@@ -220,14 +232,22 @@ class AcquirerFinder:
         if all(acquirer.only_creates for acquirer in found):
             # `NewLocker("/jobs/")` may only store a prefix, which its methods add to other names.
             stored = (
-                use for it in found for use in self._find_parameter_uses(it.call, it.argument)
+                use
+                for acquirer in found
+                for use in self._find_parameter_uses(acquirer.call, acquirer.argument)
             )
             found = self._follow(stored, name).acquirers or found
         creators = _list_passing_creators(found, uses)
         found = _add_creators(found, creators or self._find_users(found, uses, name))
         # A helper that gets the part from one of its callers does not add it for all the others.
-        called = {function for it in found if it.argument for function, _ in it.behind}
-        return [it for it in found if not (it.function in called and is_wrapper(it.chain))]
+        called = {
+            function for acquirer in found if acquirer.argument for function, _ in acquirer.behind
+        }
+        return [
+            acquirer
+            for acquirer in found
+            if not (acquirer.function in called and is_wrapper(acquirer.chain))
+        ]
 
     def _find_users(
         self, found: Sequence[Acquirer], uses: Sequence[Use], name: Name
@@ -235,7 +255,11 @@ class AcquirerFinder:
         """Return the creators of an object whose class has the name, and its wrappers' callers."""
         creators = list(self._find_creators(found, uses, name))
         called = {creator.behind[0].function for creator in creators}
-        wrappers = (it for it in found if it.function in called and is_wrapper(it.chain))
+        wrappers = (
+            acquirer
+            for acquirer in found
+            if acquirer.function in called and is_wrapper(acquirer.chain)
+        )
         callers = (caller for wrapper in wrappers for caller in self._list_callers(wrapper, name))
         return [*creators, *(caller for caller in callers if not says_enter(caller.function.name))]
 
@@ -251,13 +275,14 @@ class AcquirerFinder:
         # A field is followed by its name, which another class can have too.
         owners = {use.function.owner for use in uses if use.function.is_constructor} - {""}
         members = [
-            it
-            for it in found
-            if it.function.owner and not any(new.endswith(it.function.owner) for new in given)
-            if it.function.owner in owners or not owners
+            acquirer
+            for acquirer in found
+            if acquirer.function.owner
+            and not any(new.endswith(acquirer.function.owner) for new in given)
+            if acquirer.function.owner in owners or not owners
         ]
         # If no method acquires the lock, the constructor does.
-        methods = [it for it in members if not it.function.is_constructor] or members
+        methods = [member for member in members if not member.function.is_constructor] or members
         for method in filter(_may_lock_for_creator, methods):
             for call in self._project.find_creations(method.function):
                 use = read_use(call.code)
@@ -284,10 +309,13 @@ class AcquirerFinder:
                 walk.acquirers.append(acquirer)
             if acquirer or value.is_lock:
                 onward = _list_unseen(self._find_stores(use), seen)[:MAX_LOCK_USES]
-                todo.extendleft(_Value(it, value.hops + 1, is_lock=True) for it in reversed(onward))
+                todo.extendleft(
+                    _Value(store, value.hops + 1, is_lock=True) for store in reversed(onward)
+                )
             elif value.hops < MAX_HOPS:
                 todo.extend(
-                    _Value(it, value.hops + 1) for it in _list_unseen(self._find_next(use), seen)
+                    _Value(code, value.hops + 1)
+                    for code in _list_unseen(self._find_next(use), seen)
                 )
         return walk
 
@@ -317,7 +345,7 @@ class AcquirerFinder:
 
     def _find_stores(self, use: Use, inside: Code | None = None) -> Iterator[Code]:
         """Yield the uses of the variables, constants and fields that get a value."""
-        for target in (it for it in use.targets if inside is None or inside.contains(it)):
+        for target in (code for code in use.targets if inside is None or inside.contains(code)):
             binding = target.find_binding()
             is_field = target.qualifier or (binding and binding.type in target.grammar.keys)
             if is_field or not is_local(target.text, use.function):
@@ -342,9 +370,13 @@ class AcquirerFinder:
         best = max((acquirer.reach for acquirer in found.values()), default=None)
         level = [acquirer for acquirer in found.values() if acquirer.reach == best]
         for _ in range(MAX_WRAPPERS):
-            wrappers = (it for it in level if is_wrapper(it.chain))
-            callers = [it for wrapper in wrappers for it in self._list_callers(wrapper, name)]
-            level = [it for it in callers if found.setdefault(it.function, it) is it]
+            wrappers = (acquirer for acquirer in level if is_wrapper(acquirer.chain))
+            callers = [
+                caller for wrapper in wrappers for caller in self._list_callers(wrapper, name)
+            ]
+            level = [
+                caller for caller in callers if found.setdefault(caller.function, caller) is caller
+            ]
 
     def _list_callers(self, wrapper: Acquirer, name: Name) -> Iterator[Acquirer]:
         for call in self._project.find_callers(wrapper.function):
@@ -365,13 +397,23 @@ def _list_passing_creators(found: Sequence[Acquirer], uses: Iterable[Use]) -> li
     In `Claim(client, "shelf").take()`, no word says that this locks, but the name leads to `take`.
     """
     # With a parameter, a wrapper may complete the name, so all its callers can hold the lock.
-    methods = [it for it in found if not (it.function.parameters and is_wrapper(it.chain))]
-    methods = [it for it in methods if it.function.owner and not it.function.is_constructor]
+    methods = [
+        acquirer
+        for acquirer in found
+        if not (acquirer.function.parameters and is_wrapper(acquirer.chain))
+    ]
+    methods = [
+        acquirer
+        for acquirer in methods
+        if acquirer.function.owner and not acquirer.function.is_constructor
+    ]
     creators = []
     for use in uses if methods else ():
         for call in _list_creations(use):
-            own = (it for it in methods if call.name.endswith(it.function.owner))
-            if method := next((it for it in own if _runs(use, it.function)), None):
+            own = (acquirer for acquirer in methods if call.name.endswith(acquirer.function.owner))
+            if method := next(
+                (acquirer for acquirer in own if _runs(use, acquirer.function)), None
+            ):
                 argument = call.find_argument(use.value)
                 creators.append(Acquirer(use.function, call, argument, method.chain, hops=0))
     return creators
@@ -384,7 +426,7 @@ def _list_creations(use: Use) -> list[Call]:
 
 def _add_creators(found: Sequence[Acquirer], creators: Sequence[Acquirer]) -> list[Acquirer]:
     """Put the creators of objects in place of the constructor and the method that they call."""
-    called = {it.behind[0].function for it in creators}
+    called = {creator.behind[0].function for creator in creators}
     owners = {function.owner for function in called}
 
     def is_helper(function: Function) -> bool:
@@ -392,7 +434,7 @@ def _add_creators(found: Sequence[Acquirer], creators: Sequence[Acquirer]) -> li
         # One that releases the lock too does the work itself.
         return (function in called or is_constructor) and not releases(function)
 
-    return [*creators, *(it for it in found if not is_helper(it.function))]
+    return [*creators, *(acquirer for acquirer in found if not is_helper(acquirer.function))]
 
 
 def _may_lock_for_creator(method: Acquirer) -> bool:
@@ -419,8 +461,8 @@ def _runs(use: Use, method: Function) -> bool:
 
 def _is_entered(use: Use) -> bool:
     """Return whether a value or its variable is the subject of a block such as Python's `with`."""
-    later = follow_variables(use.function, [it.text for it in use.targets], lambda _: False)
-    return use.is_scoped or any(it.is_scoped and not it.calls for it in later)
+    later = follow_variables(use.function, [target.text for target in use.targets], lambda _: False)
+    return use.is_scoped or any(later_use.is_scoped and not later_use.calls for later_use in later)
 
 
 def _may_be_method_of(call: Call, owner: str) -> bool:

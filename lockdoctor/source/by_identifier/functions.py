@@ -169,7 +169,9 @@ class Function(NamedTuple):
         found = [self]
         for function in found:  # the loop adds to it
             body = function.code.field("body")
-            statements = (it.field("definition") or it for it in body.children) if body else ()
+            statements = (
+                (child.field("definition") or child for child in body.children) if body else ()
+            )
             found += [Function.read(statement) for statement in statements if statement.is_function]
         return found
 
@@ -192,7 +194,8 @@ def find_function(code: Code) -> Function:
     after it.
     """
     nodes = (
-        _find_decorated(it) if it.type in it.grammar.decorators else it for it in code.walk_up()
+        _find_decorated(outer) if outer.type in outer.grammar.decorators else outer
+        for outer in code.walk_up()
     )
     functions = [Function.read(node) for node in nodes if node.is_function]
     # In `module.exports = function () { function take() {} }`, `take` says more.
@@ -215,7 +218,9 @@ def is_local(word: str, function: Function) -> bool:
         return False
     bindings = (use.find_binding() for use in function.code.find_word(word) if not use.qualifier)
     declarations = function.code.grammar.declarations
-    return word in function.parameters or any(it and it.type in declarations for it in bindings)
+    return word in function.parameters or any(
+        binding and binding.type in declarations for binding in bindings
+    )
 
 
 @lru_cache(CACHE_SIZE)
@@ -227,9 +232,9 @@ def _list_parameters(function: Code) -> list[str]:
     for parameter in parameters:
         # Go can declare several at once, as in `kind, id string`.
         declared = [
-            Code(function.file, it)
-            for it in parameter.node.children_by_field_name("name")
-            if it.is_named
+            Code(function.file, node)
+            for node in parameter.node.children_by_field_name("name")
+            if node.is_named
         ]
         variables = [name for name in parameter.list_names() if name.type != "type_identifier"]
         names += [name.text for name in declared or variables[:1]]

@@ -278,4 +278,6 @@ def find_grammar(path: str) -> Grammar | None:
 
 def has_parsers() -> bool:
     """Return whether the `lint` extra is installed, with every grammar."""
-    return all(map(find_spec, {"tree_sitter", *(it.package for it in _BY_SUFFIX.values())}))
+    return all(
+        map(find_spec, {"tree_sitter", *(grammar.package for grammar in _BY_SUFFIX.values())})
+    )

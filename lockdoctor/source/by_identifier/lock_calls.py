@@ -90,11 +90,15 @@ class LockCalls:
         """Return whether a call only builds a string from its arguments, even if it is `lock`."""
         if call.creates_object or not call.arguments:
             return False
-        functions = [it for it in self._project.find_definitions(call) if it.name == call.name]
+        functions = [
+            function
+            for function in self._project.find_definitions(call)
+            if function.name == call.name
+        ]
         if not functions:
             return False
         uses = follow_variables(functions[0], functions[0].parameters, _says_text)
-        if any(is_named(it) for use in uses for it in use.calls):
+        if any(is_named(later_call) for use in uses for later_call in use.calls):
             return False
         results = (use for use in uses if use.is_returned and (use.joined or use.calls))
         return any(all(map(_says_text, use.calls)) for use in results)

@@ -39,7 +39,9 @@ def parse_source(
     limit: RunLimit,
 ) -> ParsedSource:
     """Follow the names, and find the function of each text match. This needs the `lint` extra."""
-    lines = dict.fromkeys(Line(it.file, it.line) for it in matches if find_grammar(it.file))
+    lines = dict.fromkeys(
+        Line(match.file, match.line) for match in matches if find_grammar(match.file)
+    )
     if not ((names or lines) and has_parsers()):
         return ParsedSource()
     # A new tree has a new time limit, so a slow text search still leaves time for this one.

@@ -87,9 +87,13 @@ class Project:
 
     def list_literals(self, name: Name) -> dict[bytes, Part]:
         """Return the literals that spell a part of a name, each with that part."""
-        literals = sorted(it for word in name.words for it in self._by_first_word.get(word, ()))
+        literals = sorted(
+            literal for word in name.words for literal in self._by_first_word.get(word, ())
+        )
         parts = {literal: name.find_part(literal) for literal in literals}
-        return {it: part for it, part in parts.items() if part and could_name_a_lock(it)}
+        return {
+            literal: part for literal, part in parts.items() if part and could_name_a_lock(literal)
+        }
 
     def is_common(self, literal: bytes) -> bool:
         return len(self._by_literal[literal]) > _MAX_RARE_FILES
@@ -112,15 +116,19 @@ class Project:
         # `namespace` or `LOCK_KEY` means something else in most files, but `REFUND_LOCK` does not.
         is_rare = len(files) <= FEW_FILES and len(split_words(word)) > 1
         if len(files) > MAX_SEARCHED_FILES:  # such as `name`, which few files can mean
-            files = [it for it in files if it.directory == home.directory or says_acquire(word)]
+            files = [
+                file for file in files if file.directory == home.directory or says_acquire(word)
+            ]
         if not is_rare or any(_defines(file, word) for file in files if file is not home):
             files = [file for file in files if _can_see(file, home, owner)]
-        return [it for it in _find_identifiers(files, word) if _may_refer_to(it, definition, owner)]
+        return [
+            use for use in _find_identifiers(files, word) if _may_refer_to(use, definition, owner)
+        ]
 
     def list_etcd_files(self) -> list[File]:
         """Return a few files that may use etcd, first those whose path mentions locks."""
         files = (file for file in self._lock_files if file.mentions_etcd)
-        return sorted(files, key=lambda it: (not _has_lock_path(it), not it.imports_client))[
+        return sorted(files, key=lambda file: (not _has_lock_path(file), not file.imports_client))[
             :FEW_FILES
         ]
 
@@ -139,20 +147,34 @@ class Project:
         """Return the functions that a call may run, likeliest first. A type has all its methods."""
         caller, name = find_function(call.code), call.name
         found = self._list_functions(caller.file, name)
-        found = [it for it in found if it.name != name or (it != caller and it.accepts(call))]
-        found = [it for it in found if not _names_other_package(call.receiver, it.file)]
-        siblings = [it for it in found if (it.file, it.owner) == (caller.file, caller.owner)]
+        found = [
+            function
+            for function in found
+            if function.name != name or (function != caller and function.accepts(call))
+        ]
+        found = [
+            function for function in found if not _names_other_package(call.receiver, function.file)
+        ]
+        siblings = [
+            function
+            for function in found
+            if (function.file, function.owner) == (caller.file, caller.owner)
+        ]
         if caller.is_self(call.receiver) or call.receiver_name == caller.owner:
             return siblings or found
         # `self.client.lock()` calls another type's method, and `metaDriver` is a `MetaDriver`.
         receiver = {word for word in split_words(call.receiver_name) if not says_acquire(word)}
-        likeness = {it: len(receiver & split_words(it.owner)) for it in found if it not in siblings}
-        return [it for it in likeness if likeness[it] == max(likeness.values())]
+        likeness = {
+            function: len(receiver & split_words(function.owner))
+            for function in found
+            if function not in siblings
+        }
+        return [function for function in likeness if likeness[function] == max(likeness.values())]
 
     def _search_functions(self, caller: File, name: str) -> list[Function]:
         """Return the functions of a name that a file can call, and the methods of such a type."""
         imported = self._list_imported(caller)
-        files = _sort_by_distance((it for it in imported if _may_define(it, name)), caller)
+        files = _sort_by_distance((file for file in imported if _may_define(file, name)), caller)
         # A call through an interface or a base class names no module. But in a file that has the
         # client, such a call goes to the client.
         if not caller.imports_client:

@@ -31,8 +31,8 @@ def list_places(acquirers: Sequence[Acquirer], name: Name) -> IdentifierPlaces:
         own = [acquirer for acquirer in acquirers if acquirer.is_on_etcd]
         rest = [acquirer for acquirer in acquirers if not acquirer.is_on_etcd]
         # A write with a lease stays among the holders, since it may be a hand-made lock.
-        holders = _list_holders([it for it in rest if it.is_hand_made], name)
-        others = _list_holders([it for it in rest if not it.is_hand_made], name)
+        holders = _list_holders([acquirer for acquirer in rest if acquirer.is_hand_made], name)
+        others = _list_holders([acquirer for acquirer in rest if not acquirer.is_hand_made], name)
         holders += [replace(place, role=Role.OTHER_BACK_END) for place in others]
     holders = [*_list_holders(own, name), *holders]
     listed = {place.function_id for place in holders}
@@ -43,8 +43,8 @@ def list_places(acquirers: Sequence[Acquirer], name: Name) -> IdentifierPlaces:
 def list_users(users: Sequence[Acquirer], helper: Chain, reached_bytes: int) -> IdentifierPlaces:
     """List the callers of a helper that can acquire any lock, the helper, and its releaser."""
     holders = [
-        _list_holder(it.chain, f"may acquire it through {it.call.name}", reached_bytes)
-        for it in users
+        _list_holder(user.chain, f"may acquire it through {user.call.name}", reached_bytes)
+        for user in users
     ]
     helpers = [_list(helper[0], "may acquire it")]
     helpers += map(_list, filter(None, [find_releaser(helper[-1].function)]))

@@ -32,15 +32,18 @@ def is_wrapper(chain: Chain) -> bool:
         return not releases(function)  # a hand-made lock
     use = read_use(call.code)
     variables = [*(target.text for target in use.targets), call.receiver_name]
-    uses = [use, *follow_variables(function, variables, lambda it: it.creates_object)]
-    return any(map(_returns_lock, uses)) and not any(it.is_scoped for it in uses)
+    uses = [
+        use,
+        *follow_variables(function, variables, lambda outer_call: outer_call.creates_object),
+    ]
+    return any(map(_returns_lock, uses)) and not any(lock_use.is_scoped for lock_use in uses)
 
 
 def _returns_lock(use: Use) -> bool:
     """Return whether a lock is returned as it is, in a new object, or by one of its own methods."""
     others = (call for call in use.calls if not call.creates_object)
     return use.is_returned and not any(
-        it.find_argument(use.value) or it.has_callback for it in others
+        call.find_argument(use.value) or call.has_callback for call in others
     )
 
 
@@ -50,9 +53,11 @@ def _runs_callback(chain: Chain) -> bool:
     if "yield" in function.words:
         return True
     # A decorator gets the callback in an inner function.
-    parameters = {name for it in function.list_inner() for name in it.parameters}
+    parameters = {name for inner in function.list_inner() for name in inner.parameters}
     calls = function.list_calls(lambda name: name in parameters or says_run(name))
-    if any((it.receiver_name if it.receiver else it.name) in parameters for it in calls):
+    if any(
+        (callee.receiver_name if callee.receiver else callee.name) in parameters for callee in calls
+    ):
         return True
     # In `with hold("site", site):`, the caller's code is the block, and not the last argument.
     if call is None or not behind or read_use(call.code).is_scoped:
@@ -86,7 +91,9 @@ def releases(function: Function) -> bool:
 
 def find_releaser(acquirer: Function) -> Step | None:
     """Return the function in the same file as an acquiring one that releases its lock."""
-    calls = Function(acquirer.file.root).list_calls(lambda it: says_release(it) or says_close(it))
+    calls = Function(acquirer.file.root).list_calls(
+        lambda name: says_release(name) or says_close(name)
+    )
     steps = [Step(find_function(call.code), call) for call in calls if not is_in_process(call)]
     ranked = ((_rank_releaser(step, acquirer), step) for step in steps if step.function != acquirer)
     found = [(rank, step) for rank, step in ranked if rank]

@@ -82,7 +82,9 @@ class IdentifierSearch:
         if key not in self._results:
             found: list[Acquirer] = []
             spelling = [
-                (max(it[0][0]), finder) for it, finder in zip(parts, finders, strict=True) if it
+                (max(own_parts[0][0]), finder)
+                for own_parts, finder in zip(parts, finders, strict=True)
+                if own_parts
             ]
             for _, finder in sorted(spelling, key=lambda pair: -pair[0]):
                 found += finder.find_acquirers(name, found)
@@ -152,7 +154,9 @@ class IdentifierSearch:
         """Return all files if they fit. Otherwise keep those with a text match, and small ones."""
         if sum(sizes.values()) <= MAX_PROJECT_BYTES:
             return list(sizes)
-        paths = [it for it in sizes if it in self._mentioning or sizes[it] < LARGE_FILE_BYTES]
+        paths = [
+            path for path in sizes if path in self._mentioning or sizes[path] < LARGE_FILE_BYTES
+        ]
         paths.sort(key=lambda path: (path not in self._mentioning, sizes[path]))
         return paths[: bisect(list(accumulate(map(sizes.__getitem__, paths))), MAX_PROJECT_BYTES)]
 

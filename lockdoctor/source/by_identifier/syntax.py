@@ -54,7 +54,7 @@ class File:
     @cached_property
     def go_imports(self) -> dict[str, str]:
         """The end of each import's path, by the name that the file uses for it."""
-        texts = (it.text for it in self.root.children if it.type == "import_declaration")
+        texts = (child.text for child in self.root.children if child.type == "import_declaration")
         found = (pair for text in texts for pair in _GO_IMPORT.findall(text.removeprefix("import")))
         return {alias or end.partition("/")[0]: end for alias, end in found}
 
@@ -155,7 +155,7 @@ class Code(NamedTuple):
     @property
     def children(self) -> list[Code]:
         """Its named children, without comments."""
-        return [Code(self.file, it) for it in self.node.named_children if not it.is_extra]
+        return [Code(self.file, node) for node in self.node.named_children if not node.is_extra]
 
     def field(self, name: str) -> Code | None:
         return self._wrap(self.node.child_by_field_name(name))
@@ -192,7 +192,7 @@ class Code(NamedTuple):
         words = set(_IDENTIFIER.findall(self.file.content, *self.node.byte_range))
         wanted = sorted(filter(is_wanted, map(bytes.decode, words)))[:_MAX_IDENTIFIERS]
         return sorted(
-            (it for word in wanted for it in self.find_word(word)), key=lambda it: it.start
+            (code for word in wanted for code in self.find_word(word)), key=lambda code: code.start
         )
 
     def split_member(self) -> tuple[Code | None, Code]:

@@ -77,7 +77,11 @@ def follow_variables(
         for use in map(read_use, function.find_variable(word)[: _MAX_LOCAL_USES - len(uses)]):
             uses.append(use)
             if all(map(keeps_value, use.calls)):
-                todo += [it.text for it in use.targets if not it.qualifier and it.text not in todo]
+                todo += [
+                    target.text
+                    for target in use.targets
+                    if not target.qualifier and target.text not in todo
+                ]
     return uses
 
 
@@ -114,7 +118,11 @@ def _list_joined(code: Code) -> Iterator[bytes]:
     """Yield the literals of a template, a concatenation or a call such as `Sprintf`."""
     if call := Call.read(code):
         # Other strings among a call's arguments need not be a part of the name.
-        strings = (it for it in (call.receiver, *call.arguments[:1]) if it and it.is_string)
+        strings = (
+            operand
+            for operand in (call.receiver, *call.arguments[:1])
+            if operand and operand.is_string
+        )
         yield from (string.source for string in strings if has_placeholder(string.source))
     todo = [code]
     for _ in range(MAX_DEPTH):

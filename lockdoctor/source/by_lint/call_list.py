@@ -186,7 +186,9 @@ def _build_list(
     # A process may name a function's session, and the source the lock on it. That is one leak.
     named = {source.identify(place).function_id for place in traced if place.is_finding}
     unnamed = (
-        it for it in others if not (it.is_finding and source.identify(it).function_id in named)
+        place
+        for place in others
+        if not (place.is_finding and source.identify(place).function_id in named)
     )
     listed = CodeList().with_places([*traced, *unnamed])
     if leak is None:

@@ -84,7 +84,7 @@ class LockCallers:
 
     def list_helpers(self) -> Iterator[FunctionId]:
         """Yield each function that only acquires a lock for its callers."""
-        return (it.function.id for it in self.sites if self._has_callers(it))
+        return (site.function.id for site in self.sites if self._has_callers(site))
 
     def list_acquisitions(self) -> Iterator[Acquisition]:
         """Yield the lines of each lock call, of its retry loop, and of what leads to the first."""

@@ -107,7 +107,9 @@ def match_python_name(lock: Lock, callers: Iterable[CallerSite]) -> NameMatches:
     given = name.removeprefix("/locks/")
     # A helper may have callers outside the source, so only a call with this name rules it out.
     if any(constant(given) in {*site.names, *site.passed_names} for site in sites):
-        sites = [site for site in sites if any(it.matches(given) for it in site.passed_names)]
+        sites = [
+            site for site in sites if any(pattern.matches(given) for pattern in site.passed_names)
+        ]
     return NameMatches(sites, given, prefix_bytes=len(name) - len(given))
 
 
@@ -133,7 +135,11 @@ def add_lint_evidence(report: Report, owners: Owners) -> Report:
         report,
         lock_groups=locks,
         session_verdicts=session_verdicts,
-        lock_code={key: it for key, it in tracer.lock_lists.items() if it.places or it.stacks},
+        lock_code={
+            key: listed
+            for key, listed in tracer.lock_lists.items()
+            if listed.places or listed.stacks
+        },
         session_code=tracer.list_session_code(session_verdicts),
     )
 
@@ -321,9 +327,16 @@ class _ReportTracer:
     @cached_property
     def _keyless_files(self) -> set[str]:
         """The files that create sessions in the programs that keep many keyless leases alive."""
-        owners = (it for it, leases in self._keyless.items() if len(leases) >= MIN_KEYLESS_LEASES)
+        owners = (
+            owner for owner, leases in self._keyless.items() if len(leases) >= MIN_KEYLESS_LEASES
+        )
         programs = (self._owners.match_program(owner) for owner in owners)
-        return {site.place.file for it in programs if isinstance(it, Program) for site in it.sites}
+        return {
+            site.place.file
+            for program in programs
+            if isinstance(program, Program)
+            for site in program.sites
+        }
 
     def _trace_counted_sessions(self, verdict: Verdict) -> Iterator[CodeAnswer]:
         """Yield a tracing result for each suspected process whose dump shows no lease IDs."""

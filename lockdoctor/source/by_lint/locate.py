@@ -213,7 +213,9 @@ def _match_directories(
     has_programs = any(file.is_main for file in source.files.values())
     packages = list(_group_by_package(frames))
     # Until Go 1.27, another package's closure is named `main.` too if `main` inlines its function.
-    in_main = (it for package in packages for it in package if it.function.startswith("main."))
+    in_main = (
+        frame for package in packages for frame in package if frame.function.startswith("main.")
+    )
     main = min(in_main, key=_is_closure, default=None)
     for package in packages:
         is_main = main is not None and package[0].directory == main.directory

@@ -30,7 +30,9 @@ class Owners:
         self.source = source
         self.dumps = {dump.name: dump for dump in report.processes}
         processes = report.local_processes or ()
-        self._locals = [it for it in processes if not (it.is_proxy or it.is_etcdctl)]
+        self._locals = [
+            process for process in processes if not (process.is_proxy or process.is_etcdctl)
+        ]
         self.session_states = SessionStates(processes)
         self._programs: dict[Owner, Program | CodeDoubt] = {}
         self._foreign: dict[Owner, frozenset[str]] = {}

@@ -38,7 +38,10 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
         is_repeated=partial(_is_repeated, analysis),
         functions=functions,
         unread={gap.place.file: gap.reason for gap in analysis.not_analyzed}
-        | {it.file: f"unknown syntax at line {it.line}" for it in analysis.syntax_errors[::-1]},
+        | {
+            error.file: f"unknown syntax at line {error.line}"
+            for error in analysis.syntax_errors[::-1]
+        },
     )
     if any(gap.reason == TOO_DEEP for gap in analysis.not_analyzed):
         return locks  # with unknown sessions in the program, no stack can be traced to a call
@@ -62,7 +65,9 @@ def _map_programs(module: Module, files: Mapping[str, FileOutline]) -> dict[str,
     directories = {package: dirname(package.files[0].path) for package in module.packages.values()}
     mains = {dirname(path) for path, file in files.items() if file.is_main}
     return {
-        directory: frozenset(directories[it] for it in module.list_dependencies(package))
+        directory: frozenset(
+            directories[imported] for imported in module.list_dependencies(package)
+        )
         for package, directory in directories.items()
         if directory in mains
     }

@@ -426,11 +426,13 @@ class _Search:
         for path in self.program_files:
             if not (exported and self.tree.has_time(_USES_S)):
                 break
-            usable = [it for it in exported if _can_import(path, it.definition.file)]
+            usable = [
+                candidate for candidate in exported if _can_import(path, candidate.definition.file)
+            ]
             content = (read_text(path) if usable else None) or b""
             for constant in usable:
                 constant.search_other_file(path, content)
-        self.uses |= {it.definition: it.list_certain_uses() for it in exported}
+        self.uses |= {candidate.definition: candidate.list_certain_uses() for candidate in exported}
 
     def list_hits(self, text: bytes, holder: Holder) -> list[_Hit]:
         """Return the best lines for a text in a holder's language, with constants followed."""

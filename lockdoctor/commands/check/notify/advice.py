@@ -86,8 +86,8 @@ def _list_steps(block: Block, change: Change, message: Message) -> list[Step]:
     if cycle is None:
         return block.steps
     leads = (alert.lead for alert in message.alerts if not alert.event.is_end)
-    in_cycle = (it for it in leads if (own := it.notification.finding) and own.cycle)
-    first = next((it for it in in_cycle if it.notification.lock_name in cycle.locks), change)
+    in_cycle = (lead for lead in leads if (own := lead.notification.finding) and own.cycle)
+    first = next((lead for lead in in_cycle if lead.notification.lock_name in cycle.locks), change)
     locks = report.cycles[cycle.first_lock]
     return list_cycle_steps(locks, cycle, report) if first is change else []
 
@@ -130,7 +130,9 @@ def _keep_through_revokes(steps: Sequence[Step]) -> Sequence[Step]:
 
     A revoke is never offered without the steps before it, since the lock may be a healthy job.
     """
-    return steps[: max((index + 1 for index, it in enumerate(steps) if it.is_revoke), default=0)]
+    return steps[
+        : max((index + 1 for index, step in enumerate(steps) if step.is_revoke), default=0)
+    ]
 
 
 def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:

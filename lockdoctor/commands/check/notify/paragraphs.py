@@ -121,7 +121,8 @@ def _summarize_open(alert: Alert) -> str:
 def _has_other_locks(alert: Alert) -> bool:
     """Return False if all findings are on one lock, such as its leak and the cycle it is in."""
     return any(
-        it.notification.lock_name != alert.lead.notification.lock_name for it in alert.changes
+        change.notification.lock_name != alert.lead.notification.lock_name
+        for change in alert.changes
     )
 
 
@@ -285,7 +286,10 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
     name, incident = brief_name(notification.lock_name), alert.incident
     # A hold in a cycle ends two findings: the cycle's and its own.
     ends = list(
-        {it.notification.hold or it.notification.subject: it for it in alert.changes}.values()
+        {
+            listed.notification.hold or listed.notification.subject: listed
+            for listed in alert.changes
+        }.values()
     )
     total = len(ends) + (incident.ended_count if incident else 0)
     # If no hold has ended, the lock may still be held and have other findings. So name the status
