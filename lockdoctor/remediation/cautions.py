@@ -121,7 +121,7 @@ def name_targets(targets: Sequence[Target]) -> str:
 
 def format_names(names: Sequence[str], limit: int = MAX_NAMES) -> str:
     """List the first names, and count the rest."""
-    more = f" and {len(names) - limit:,} more" if names[limit:] else ""
+    more = f" and {len(names) - limit:,} more" if len(names) > limit else ""
     return ", ".join(names[:limit]) + more
 
 
@@ -131,7 +131,7 @@ def list_healthy_uses(targets: Sequence[Target]) -> Iterator[str]:
     # A fact's own caution is more exact.
     doubts = {doubt for hold in holds if not _find_caution(hold) for doubt in hold.doubts}
     if uses := [text for doubt, text in _HEALTHY_USES.items() if doubt in doubts]:
-        text = f"{'A holder' if holds[1:] else 'It'} may be {' or '.join(uses)}."
+        text = f"{'A holder' if len(holds) > 1 else 'It'} may be {' or '.join(uses)}."
         check = " Check the holder's log for progress, though a job can be quiet."
         yield text + check if Doubt.LONG_JOB in doubts else text
 
@@ -250,7 +250,7 @@ def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
 def _describe_write(holders: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
     """Describe a write that frees locks."""
     first, noun = holders[0], name_session(holders)
-    its = "each holder's" if holders[1:] else "its"
+    its = "each holder's" if len(holders) > 1 else "its"
     is_shared = any(target.is_session_shared for target in holders)
     if len({target.action for target in holders}) > 1:
         yield "Each revoke also ends its session."
@@ -271,7 +271,7 @@ def _describe_write(holders: Sequence[Target], plan: RevokePlan) -> Iterator[str
 
 
 def _describe_keyless(targets: Sequence[Target]) -> str:
-    if not targets[1:]:
+    if len(targets) <= 1:
         return "If its process still uses it, it will need a restart."
     if len({target.process for target in targets}) == 1 and targets[0].process:
         return "If it still uses one, it will need a restart."

@@ -59,7 +59,7 @@ def format_sides(sides: Sequence[CycleSide], width: int) -> Iterator[str]:
     for row in rows:
         yield from map(align, zip_longest(*(row[title] or ["-"] for title in widths), fillvalue=""))
         yield from (f"    {title.capitalize()}: {cell}" for title in moved for cell in row[title])
-    if sides[MAX_NAMES:]:
+    if len(sides) > MAX_NAMES:
         yield f"  {and_more(len(sides) - MAX_NAMES, 'more session')}"
 
 

@@ -203,7 +203,7 @@ class _Planner:
         scanned = (report for report in self._report.lock_groups if report.lock.name == name)
         is_victim = (
             self._sides[cycle.holders[name].lease_id].may_end
-            and not (more or self._sides[target.lease_id].holds[1:])
+            and not (more or len(self._sides[target.lease_id].holds) > 1)
             and not (self._policy.settings_for(name).declaring_tables or has_leader_word(name))
             and all(report.has_finding for report in scanned)
         )

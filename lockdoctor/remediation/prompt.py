@@ -55,10 +55,10 @@ def confirm_plan(
     """
     groups, dialog = group_targets(plan), Dialog(plan, end_session)
     confirmed: list[Target] = []
-    if groups[1:]:
+    if len(groups) > 1:
         prompts.write("\nNothing changes until the last answer. q skips the remaining questions.\n")
     for index, group in enumerate(groups, start=1):
-        number = f"[{index}/{len(groups)}] " if groups[1:] else ""
+        number = f"[{index}/{len(groups)}] " if len(groups) > 1 else ""
         # Freeing one lock ends a deadlock, and its other holders then do their work.
         if any(target.shares_cycle(group[0]) for target in confirmed):
             name = format_target_name(group[0])
@@ -75,7 +75,7 @@ def confirm_plan(
             confirmed += filter(None, (target.alternative for target in group))
     if not confirmed:
         prompts.write(f"{NOTHING_CHANGED}\n")
-    elif groups[1:]:
+    elif len(groups) > 1:
         prompts.write("\n")
     return replace(plan, targets=tuple(confirmed), offered=())
 

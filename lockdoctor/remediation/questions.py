@@ -137,12 +137,14 @@ class Dialog:
         if first.question:
             words = [first.question.words[action] for action in first.question.list_actions()]
             lines += self._describe_choices(first, first.question)
-            typed = " or ".join(words[::-1]) if words[1:] else f"{words[0]} to delete only its key"
+            typed = (
+                " or ".join(words[::-1]) if len(words) > 1 else f"{words[0]} to delete only its key"
+            )
             return Question(_end(lines, typed), words[0], revoke_answer="".join(words[1:]))
-        if not targets[1:] and first.action is Action.REVOKE:
+        if len(targets) <= 1 and first.action is Action.REVOKE:
             lines += _list_losses(first, first.sides)
         lock = typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
-        if targets[1:] or not (lock or first.lease_id):
+        if len(targets) > 1 or not (lock or first.lease_id):
             return Question(_end(lines, f"{len(targets)} to confirm"), str(len(targets)))
         short = _list_short_names(first, self._plan)
         if not lock:
@@ -260,13 +262,13 @@ def _build_heading(targets: Sequence[Target]) -> str:
     first, statuses = targets[0], ", ".join(sorted(set(map(target_status, targets))))
     if not any(target.approved_holds for target in targets):
         return _build_keyless_heading(targets, statuses)
-    if targets[1:]:
+    if len(targets) > 1:
         return (
             f"{verb} {count(len(targets), 'lease' if verb == 'Revoke' else 'target')} ({statuses})?"
         )
     facts = [statuses]
     # Several locks of one session each have their own time, which the plan's table shows.
-    if first.held_at_least_s and not first.approved_holds[1:]:
+    if first.held_at_least_s and len(first.approved_holds) <= 1:
         facts.append(f"held {lower_bound(first.held_at_least_s)}")
     # A choice of writes leaves no room for a sentence about the limit.
     if first.question and (limit_s := first.approved_holds[0].max_hold_s) is not None:
@@ -284,9 +286,11 @@ def _build_heading(targets: Sequence[Target]) -> str:
 def _build_keyless_heading(targets: Sequence[Target], statuses: str) -> str:
     first, process = targets[0], targets[0].process
     if first.is_dropped:
-        which, ids = (f"{len(targets):,} sessions", "IDs") if targets[1:] else ("session", "ID")
+        which, ids = (
+            (f"{len(targets):,} sessions", "IDs") if len(targets) > 1 else ("session", "ID")
+        )
         return f"Revoke the {which} that {process} has dropped? It no longer has the lease {ids}."
-    if not targets[1:]:
+    if len(targets) <= 1:
         whose = f", which {process} keeps alive" if process else ""
         return f"Revoke {format_target_name(first)} ({statuses}){whose}?"
     whose = f" that {process} keeps alive" if process else ""

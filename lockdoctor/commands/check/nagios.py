@@ -125,7 +125,7 @@ def _findings_lines(report: Report) -> Iterator[str]:
     findings = list_separate_findings(report)
     for finding in findings[:MAX_LISTED]:
         yield from finding_lines(finding, report)
-    if findings[MAX_LISTED:]:
+    if len(findings) > MAX_LISTED:
         yield f"... and {count(len(findings) - MAX_LISTED, 'more finding')}"
     for text in list_resolved_lines(report):
         yield f"{RESOLVED}: {text}"

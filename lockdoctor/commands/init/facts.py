@@ -34,7 +34,7 @@ def list_facts(family: Family, *, is_comment: bool = False) -> Iterator[str]:
     is_freed = family.doubt is ReasonToAsk.FORCE_RELEASED or not (is_comment or long_holds)
     if family.freed and is_freed:
         which = f"{count(len(family.freed), 'lock')} like {name} were"
-        which = which if family.freed[1:] else f"{brief_name(family.freed[0].name)} was"
+        which = which if len(family.freed) > 1 else f"{brief_name(family.freed[0].name)} was"
         yield f"{which} force-released{' in the last week' if is_comment else ''}."
     elif long_holds:
         yield f"{brief_name(family.subject_of_long_holds)} {_describe_long_holds(family)}."

@@ -48,7 +48,7 @@ def show_steps(out: TextIO, steps: Sequence[Instruction]) -> None:
     for number, (sentence, command) in enumerate(steps, start=1):
         show(out, sentence)
         if command:
-            show(out, f"  {command}", *([""] if steps[number:] else []))
+            show(out, f"  {command}", *([""] if len(steps) > number else []))
 
 
 class Dialog:

@@ -71,7 +71,7 @@ def _describe_subject(intent: Intent) -> str:
     if not intent.locks:
         return lease_name(intent.lease_id)
     return display_name(intent.locks[0]) + (
-        f" (+{len(intent.locks) - 1:,})" if intent.locks[1:] else ""
+        f" (+{len(intent.locks) - 1:,})" if len(intent.locks) > 1 else ""
     )
 
 
@@ -146,7 +146,7 @@ def render_entry(
         yield Text(f"\n{count(len(keys), 'key')} {when}:", style="bold")
     for key in keys[:MAX_KEYS]:
         yield indented("\n".join(_describe_key(key)))
-    if keys[MAX_KEYS:]:
+    if len(keys) > MAX_KEYS:
         yield Text(and_more(len(keys) - MAX_KEYS, "more key", JSON_HINT), style="dim")
     yield from _render_next_steps(entry, user_flags)
     yield from _render_notes(notes)
@@ -190,7 +190,7 @@ def _list_fields(entry: Entry, times: Times) -> Iterator[tuple[str, str]]:
     yield "Entry", safe(intent.entry_id)
     yield "Action", f"{intent.action.value}{reversed_entry}"
     if intent.locks:
-        more = f" and {len(intent.locks) - MAX_KEYS:,} more" if intent.locks[MAX_KEYS:] else ""
+        more = f" and {len(intent.locks) - MAX_KEYS:,} more" if len(intent.locks) > MAX_KEYS else ""
         yield "Lock", ", ".join(map(display_name, intent.locks[:MAX_KEYS])) + more
     yield "Lease", _format_lease(intent.lease_id, intent.granted_ttl_s)
     if intent.new_lease_id is not None:

@@ -66,7 +66,7 @@ def render_restore_result(restored: ActionResult[RestorePlan]) -> Iterator[Rende
     yield Text(f"Restored {share}{count(total, 'key')}{entry}.", style=style)
     for key, reason in restored.skipped[:MAX_KEYS]:
         yield indented(f"{display_name(key.key)}: {RESTORE_SKIP_MESSAGES[reason]}")
-    if restored.skipped[MAX_KEYS:]:
+    if len(restored.skipped) > MAX_KEYS:
         yield indented(and_more(len(restored.skipped) - MAX_KEYS, "more key"))
     if restored.failure:
         yield Text(f"Error: {format_failure(restored.failure)}")
@@ -83,7 +83,7 @@ def _render_key_table(rows: Sequence[tuple[LockKey, str]]) -> Iterator[Renderabl
             Column("ACTION", [action for _, action in shown]),
         ]
     )
-    if rows[MAX_KEYS:]:
+    if len(rows) > MAX_KEYS:
         yield Text(and_more(len(rows) - MAX_KEYS, "more key"))
 
 

@@ -27,7 +27,7 @@ def is_refusal_certain(report: Report, policy: Policy) -> bool:
     # With several locks, keep sampling: they may be deadlocked through different sessions of one
     # client, which one sample cannot show.
     locks = report.all_locks
-    return not locks[1:] and all(_is_plain_hold(lock, policy) for lock in locks)
+    return len(locks) <= 1 and all(_is_plain_hold(lock, policy) for lock in locks)
 
 
 def _is_plain_hold(lock: LockReport, policy: Policy) -> bool:

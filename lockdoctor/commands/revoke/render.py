@@ -121,10 +121,10 @@ def render_revoke_plan(
     """
     targets = (*plan.targets, *plan.offered)
     # The question about several selected targets has room only for what it does to them.
-    shared = (group for group in group_targets(plan) if group[1:])
+    shared = (group for group in group_targets(plan) if len(group) > 1)
     together = [target for group in shared for target in group if target.approved_holds]
     unasked = together if will_prompt else targets
-    is_alone = not targets[1:]
+    is_alone = len(targets) <= 1
     # A question about a process's sessions counts them, and their IDs mean nothing to the user.
     rows = [
         target
@@ -157,7 +157,7 @@ def render_revoke_plan(
         ],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
         [Text(and_more(len(plan.refused) - MAX_REFUSALS, "more refusal", JSON_HINT))]
-        if plan.refused[MAX_REFUSALS:]
+        if len(plan.refused) > MAX_REFUSALS
         else [],
         list(_render_left_alone(plan, commands)),
         [
@@ -331,7 +331,7 @@ def _render_other_keys(target: Target, unasked: Sequence[Target]) -> Parts:
     for key in keys[:MAX_KEYS]:
         where = ", outside the scanned prefixes" if key.key in target.outside else ""
         yield indented(f"{display_name(key.key)}  ({format_bytes(key.value_size)}{where})")
-    if keys[MAX_KEYS:]:
+    if len(keys) > MAX_KEYS:
         outside = sum(key.key in target.outside for key in keys[MAX_KEYS:])
         where = f"{outside:,} outside the scanned prefixes; " if outside else ""
         yield indented(and_more(len(keys) - MAX_KEYS, "more key", f"{where}{JSON_HINT}"))
@@ -390,7 +390,7 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         # If the only reason is the status, the sentence would just repeat it.
         why = "" if type(lock.reason) is NotFlagged else f": {lock.reason.sentence()}"
         yield indented(f"{display_name(lock.lock)} ({lock.status}){why}")
-    if locks[MAX_NAMED_KEYS:]:
+    if len(locks) > MAX_NAMED_KEYS:
         yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))
     # A worker that has just resumed needs only time.
     asked = [lock for lock in locks if lock.is_asked]
@@ -437,12 +437,12 @@ def render_target_result(
     """
     target = result.target
     # The message for a revoked keyless lease already names the lease.
-    is_named = bool(plan.targets[1:]) and (
+    is_named = len(plan.targets) > 1 and (
         bool(target.approved_holds) or result.result is not Result.DONE
     )
     line = Text(f"{format_target_name(target)}: " if is_named else "", style="bold")
     is_kept = target.action is Action.RELEASE and result.result is Result.DONE and not is_named
-    keys = "keys" if target.affected_keys[1:] else "key"
+    keys = "keys" if len(target.affected_keys) > 1 else "key"
     headline = f"Deleted the {keys} of {format_target_name(target)}." if is_kept else ""
     yield Text.assemble(line, _render_outcome(result, headline))
     for queue in result.queues:

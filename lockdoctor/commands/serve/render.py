@@ -396,7 +396,7 @@ def _event_list(view: PageView, events: Sequence[LockEvent], history: LockHistor
         for fold in reversed(folds[-MAX_EVENTS:])
     ]
     remark = "" if lines else "None since the server started."
-    if folds[MAX_EVENTS:]:
+    if len(folds) > MAX_EVENTS:
         remark = "Older events are not shown."
     elif view.has_dropped_events:
         since = format_time(view.events[-1].at)

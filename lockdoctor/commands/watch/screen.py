@@ -233,7 +233,7 @@ def _bottom_line(ui: UiState, now: float) -> Text:
         hints = "Esc back  r revoke command  ? keys  q quit"
     else:
         hints = "Enter open  / filter  r revoke command  ? keys  q quit"
-        if ui.locks[1:]:
+        if len(ui.locks) > 1:
             order = "" if ui.sort is Sort.WORST else f", {ui.sort.value}"
             line.append(f"{ui.selected_index + 1:,}/{len(ui.locks):,}{order}  ")
     if line.cell_len + len(hints) > ui.size.columns and not ui.is_typing:

@@ -82,7 +82,9 @@ class _Column:
         joined = "".join(words)
         runs = joined.split("*")
         by_letters = (
-            [[gram] for run in runs for gram in _list_grams(run)] if runs[1:] else [[(joined,)]]
+            [[gram] for run in runs for gram in _list_grams(run)]
+            if len(runs) > 1
+            else [[(joined,)]]
         )
         by_word = [
             [(len(words), position, variant) for variant in _list_variants(word)]

@@ -175,9 +175,9 @@ class RegistrationsEnded(ClusterChange, frozen=True, kw_only=True, tag="registra
             f"{format_roles(role_count, role)} of {safe(service)}"
             for (service, role), role_count in groups[:MAX_INSTANCES]
         ]
-        if groups[MAX_INSTANCES:]:
+        if len(groups) > MAX_INSTANCES:
             parts.append(f"{sum(role_count for _, role_count in groups[MAX_INSTANCES:]):,} more")
-        if groups[1:]:
+        if len(groups) > 1:
             text = f"{count(ended_count, 'registration')} {ended}: {', '.join(parts)}"
         else:
             owner = f" ({safe(first.owner)})" if ended_count == 1 else ""

@@ -174,7 +174,7 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
         ):
             lines = [f"{safe(place.file)}:{place.line}" for place in same]
             verb, what = ("use", f"{constant} with {part}") if constant else ("mention", part)
-            clauses.append(f"{', '.join(lines)} {verb if lines[1:] else verb + 's'} {what}")
+            clauses.append(f"{', '.join(lines)} {verb if len(lines) > 1 else verb + 's'} {what}")
         return f"{'; '.join(clauses)}."
 
     def _describe_coverage(self) -> str:

@@ -290,7 +290,7 @@ class _WaitAnalyzer:
         A job within its limit comes last, after a lock that is named like a leader. Neither gets a
         `revoke` step.
         """
-        if not cycle.edges[1:]:
+        if len(cycle.edges) <= 1:
             return cycle.edges[0].lock
 
         def rank(lock: LockId) -> tuple[bool, bool]:

@@ -429,7 +429,7 @@ def _queue_table(
         for key, seconds in zip_longest(keys[:MAX_LINES], waited_s[: min(len(keys), MAX_LINES)])
     )
     table = html_table((heading, "Waiting", "TTL"), rows, optional=["Waiting"])
-    more = tag("p", and_more(len(keys) - MAX_LINES, "more key")) if keys[MAX_LINES:] else None
+    more = tag("p", and_more(len(keys) - MAX_LINES, "more key")) if len(keys) > MAX_LINES else None
     return join_markup((table, more))
 
 
@@ -464,7 +464,7 @@ def _describe_accepted(finding: Finding, report: Report) -> str:
 def _collapsed_list(title: str, lines: Iterable[str]) -> Markup:
     """Build a collapsed list with a count in its title, or empty markup if there are no lines."""
     lines = list(lines)
-    more = [and_more(len(lines) - MAX_LINES, "more line")] if lines[MAX_LINES:] else []
+    more = [and_more(len(lines) - MAX_LINES, "more line")] if len(lines) > MAX_LINES else []
     if not lines:
         return Markup()
     items = bullet_list(lines[:MAX_LINES] + more)

@@ -59,7 +59,7 @@ def status_banner(status: str, problems: Iterable[str], detail: str = "", *, cal
         calm: The headline if there are no problems.
     """
     problems = list(problems)
-    more = [f"and {len(problems) - MAX_NAMED:,} more"] if problems[MAX_NAMED:] else []
+    more = [f"and {len(problems) - MAX_NAMED:,} more"] if len(problems) > MAX_NAMED else []
     headline = (tag("li", text) for text in [*problems[:MAX_NAMED], *more] or [calm])
     return tag(
         "section",

@@ -73,8 +73,8 @@ def candidate_lines(
     if not candidates:
         return []
     names = [Client.of(process).description for process in candidates]
-    more = f" and {len(names) - MAX_LISTED:,} more" if names[MAX_LISTED:] else ""
-    each, subject = ("each ", "They") if candidates[1:] else ("", "It")
+    more = f" and {len(names) - MAX_LISTED:,} more" if len(names) > MAX_LISTED else ""
+    each, subject = ("each ", "They") if len(candidates) > 1 else ("", "It")
     elsewhere = f"{_name_unsearched(report)}, or in {_name_other_holders(report, lock, candidates)}"
     if has_only_old_replies(report, leases):
         fact, caution = "has had a keepalive reply, but no new one was seen.", ""
@@ -89,7 +89,7 @@ def candidate_lines(
         caution = f" {subject} may only be waiting, {holder} {elsewhere}."
     text = f"{', '.join(names[:MAX_LISTED])}{more}: {each}{fact}{caution}"
     line = HolderLine(CANDIDATES, text)
-    return [line] if candidates[1:] else [line, *log_lines(candidates)]
+    return [line] if len(candidates) > 1 else [line, *log_lines(candidates)]
 
 
 def _name_other_holders(

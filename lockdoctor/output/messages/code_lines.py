@@ -167,7 +167,7 @@ def list_lines(
     lines = [HolderLine(CODE, text, places=(*places, *hidden), remark=remark)] if text else []
     lines += _stack_lines(listed)
     if listed.fix:
-        where = f"in {listed.fixed_function}, " if listed.places[1:] else ""
+        where = f"in {listed.fixed_function}, " if len(listed.places) > 1 else ""
         if is_doubtful:
             where = f"if it leaked in {listed.fixed_function}, "
         lines.append(HolderLine(FIX, safe(where + listed.fix) + restart))
@@ -196,7 +196,7 @@ def _qualify_stacks(listed: CodeList) -> str:
         return "This goroutine created the session, but other code may be using the lock."
     if listed.stacks[0].basis is StackBasis.OWN:
         return ""
-    if not listed.stacks[1:]:
+    if len(listed.stacks) <= 1:
         subject = "Each" if listed.stacks[0].goroutine_count > 1 else "This goroutine"
         return f"{subject} may be working on another lock."
     more = f"{count(listed.hidden_stacks, 'more stack')}. " if listed.hidden_stacks else ""
@@ -214,7 +214,7 @@ def count_places(places: Sequence[ListedPlace]) -> str:
         return ""
     text = count(len(places), "more place")
     if all(place.is_deferred for place in places):
-        text += ", which defer their release" if places[1:] else ", which defers its release"
+        text += ", which defer their release" if len(places) > 1 else ", which defers its release"
     return text
 
 

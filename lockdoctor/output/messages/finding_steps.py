@@ -98,7 +98,7 @@ def list_cycle_steps(locks: Sequence[LockReport], cycle: CyclePart, report: Repo
     the step is a plain `revoke`, which asks the user which it is.
     """
     findings = list(map(find_own_finding, locks))
-    if locks[1:]:
+    if len(locks) > 1:
         free = ask_about_each(locks, report, commands.list_cycle_prefixes(cycle))
     else:
         free = None if locks[0].is_running_job else release_step(findings[0], report)

@@ -216,7 +216,7 @@ def _cycle_headline(lock: LockReport, part: CyclePart, reason: str, report: Repo
         jobs.clear()
     names = [name for name in part.locks if name not in jobs]
     if jobs:
-        subject = "they are" if names[1:] else "it is"
+        subject = "they are" if len(names) > 1 else "it is"
         reason = f"{subject} in a cycle of waits with {count(len(jobs), 'declared job')}"
     return Headline(name_some(names, brief_name, MAX_ROWS), "may be deadlocked", reason)
 
@@ -267,7 +267,7 @@ def finding_context(finding: Finding, report: Report, *, with_hedge: bool = True
     blocking = [_as_sentence(explain_blocking(lock))] if lock.is_blocking else []
     match verdict.reason:
         case WaitCycle(ring):  # the headline already gives the cause
-            if with_hedge and ring[1:]:  # a self-deadlock has no harmless explanation
+            if with_hedge and len(ring) > 1:  # a self-deadlock has no harmless explanation
                 yield MAY_BE_NO_DEADLOCK
             return
         case NotRenewed():
@@ -454,7 +454,7 @@ def join_names(names: Sequence[str], total: int | None = None) -> str:
 def name_some[T](items: Sequence[T], name: Callable[[T], str], limit: int = MAX_NAMED) -> str:
     """Name all items if there are at most `limit`: "a, b and c". Else "a, b and 40 more"."""
     names = list(map(name, items[:limit]))
-    return join_names(names, len(items)) if items[limit:] else join_words(names)
+    return join_names(names, len(items)) if len(items) > limit else join_words(names)
 
 
 def join_words(words: Sequence[str]) -> str:

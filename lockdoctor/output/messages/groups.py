@@ -106,7 +106,7 @@ def explain_group(group: Group, report: Report) -> str:
     situation, locks = group
     if situation not in TEXTS:
         first = Finding(group.verdict, locks[0])
-        return finding_headline(first, report) if locks[1:] else finding_text(first, report)
+        return finding_headline(first, report) if len(locks) > 1 else finding_text(first, report)
     _, text = TEXTS[situation]
     if situation is Situation.LONG_HOLD and any(lock.may_be_leader for lock in locks):
         text = "Leak, long job or leader?"
@@ -115,7 +115,7 @@ def explain_group(group: Group, report: Report) -> str:
     if situation in _WITH_EXPIRY:
         text += f" {_describe_expiry(locks, report)}"
     if situation is Situation.LONG_HOLD:
-        text += f" Look for progress in {'each' if locks[1:] else 'the'} log."
+        text += f" Look for progress in {'each' if len(locks) > 1 else 'the'} log."
     return text
 
 
@@ -126,10 +126,10 @@ def _describe_expiry(locks: Sequence[LockReport], report: Report) -> str:
         return "The keepalives have stopped."
     # Only an earlier run saw the keepalives, and the holder may have stopped since.
     if any(is_keepalive_remembered(lock, report) for lock in locks):
-        return f"{'They are' if locks[1:] else 'It is'} not expiring."
+        return f"{'They are' if len(locks) > 1 else 'It is'} not expiring."
     if any(is_keepalive_past(lock, report) for lock in locks):
         return f"{'They were' if len(locks) > 1 else 'It was'} kept alive when last sampled."
-    return f"{'They' if locks[1:] else 'It'} will not expire."
+    return f"{'They' if len(locks) > 1 else 'It'} will not expire."
 
 
 def explain_own_hold(lock: LockReport) -> str:

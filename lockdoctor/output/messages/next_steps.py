@@ -87,7 +87,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
 
 def _wait_for_next_use(report: Report) -> Step:
     """Return the scan that shows whether a lock that was just freed leaks again."""
-    label = "Wait for their next use" if list_unused_locks(report)[1:] else "Wait for its next use"
+    label = (
+        "Wait for their next use" if len(list_unused_locks(report)) > 1 else "Wait for its next use"
+    )
     return Step(label, rescan_command(report, {"--window": duration(NEXT_USE_WINDOW_S)}))
 
 

@@ -59,7 +59,7 @@ def _describe_freed(
             yield f"{text} It was not used during this scan."
         else:
             yield f"{text} No release has been seen since."
-    if locks[MAX_ROWS:]:
+    if len(locks) > MAX_ROWS:
         more = count(len(locks) - MAX_ROWS, "more lock was", "more locks were")
         yield f"{more} freed. `journal list` shows them."
 
@@ -124,7 +124,7 @@ def _describe_ended(findings: Sequence[ResolvedFinding]) -> Iterator[str]:
     # Each hold of a cycle was also suspected by itself, but the deadlock is what the user cured.
     if gone and all(found.last_cycle_run == found.runs for found in gone):
         yield f"The deadlock on {_join_locks(gone)} has ended."
-    elif gone[1:]:
+    elif len(gone) > 1:
         yield f"The findings on {_join_locks(gone)} have ended."
     elif gone:
         yield f"The {_name_finding(gone[0])} has ended."

@@ -67,7 +67,7 @@ def is_short(step: Step) -> bool:
 
 def list_repeated_prefixes(report: Report) -> Sequence[bytes]:
     """Return the prefixes for repeating a scan; none if the config file lists several."""
-    return () if report.prefixes[1:] and not report.user_flags.prefixes else report.prefixes
+    return () if len(report.prefixes) > 1 and not report.user_flags.prefixes else report.prefixes
 
 
 def rescan_command(

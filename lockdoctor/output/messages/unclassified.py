@@ -61,7 +61,7 @@ def list_unclassified(
     busy = {past.lock for past in report.unknown_short_holds}
     locks = (key.lock for key in chain(named, *report.unclassified_keys))
     example = pick_key_to_declare(lock for lock in locks if lock.id not in busy)
-    steps = [unknown_key_step(example, report, "one" if rows[1:] else "it")] if example else []
+    steps = [unknown_key_step(example, report, "one" if len(rows) > 1 else "it")] if example else []
     return UnclassifiedList(rows, steps)
 
 
@@ -69,7 +69,7 @@ def name_unclassified(report: Report, in_table: Sequence[LockReport]) -> str:
     """Name the unclassified keys in one sentence instead of a list; "" if all are in the table."""
     keys = _select_keys(report, MAX_KEYS, in_table)
     names = [brief_name(key.lock.name) for key in keys]
-    while names[1:] and len(", ".join(names)) > MAX_SENTENCE_NAME_CHARS:
+    while len(names) > 1 and len(", ".join(names)) > MAX_SENTENCE_NAME_CHARS:
         names.pop()
     more = report.unclassified.total() - len(in_table) - len(names)
     if not names:

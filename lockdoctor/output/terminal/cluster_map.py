@@ -113,7 +113,7 @@ def render_changes(report: Report, *, shows_all: bool = False) -> Iterator[Rende
     if not report.changes:
         return
     latest_at = max(change.by_at for change in report.changes)
-    if shows_all or report.ended_at - latest_at < RECENT_CHANGE_S or not report.changes[1:]:
+    if shows_all or report.ended_at - latest_at < RECENT_CHANGE_S or len(report.changes) <= 1:
         yield Text(f"\n{CHANGES_TITLE}:", style="bold")
         yield bullets(change_lines(report, shows_all=shows_all))
     else:

@@ -102,7 +102,7 @@ def _suggests_another_name(acquirer: Acquirer, name: Name) -> bool:
     if not argument.is_string or has_placeholder(argument.source):
         return any(map(name.is_ruled_out_by, list_lookup_keys(argument.source)))
     # `lock("/bills")` lacks the name's end, but a helper can add it, as in `hold("bills", id)`.
-    may_be_joined = acquirer.behind and acquirer.call.arguments[1:]
+    may_be_joined = acquirer.behind and len(acquirer.call.arguments) > 1
     return not (may_be_joined or name.ends_with(acquirer.spelled))
 
 

@@ -62,7 +62,7 @@ def _runs_callback(chain: Chain) -> bool:
     # In `with hold("site", site):`, the caller's code is the block, and not the last argument.
     if call is None or not behind or read_use(call.code).is_scoped:
         return False
-    is_passed_on = bool(call.arguments[1:]) and call.arguments[-1].text in parameters
+    is_passed_on = len(call.arguments) > 1 and call.arguments[-1].text in parameters
     return is_passed_on and _runs_callback(behind)
 
 

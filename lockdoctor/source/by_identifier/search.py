@@ -112,7 +112,7 @@ class IdentifierSearch:
             users = [user for user in users if user.function.file in mentioning]
             users.sort(key=lambda user: -mentioning[user.function.file])
             reached_bytes = max(mentioning.values())
-        elif reached_bytes > name.namespace_bytes or acquirers[1:]:
+        elif reached_bytes > name.namespace_bytes or len(acquirers) > 1:
             return list_places(acquirers, name)  # its callers would only pass it an ID
         return list_users(users, helper, reached_bytes)
 

@@ -277,7 +277,7 @@ def _number_closure(name: str, line: int, file: FileOutline) -> str:
     literals = next((span.literals for span in file.functions if line in span.lines), ())
     fitting = [f"func{number}" for number, lines in enumerate(literals, 1) if line in lines]
     parts = name.split(".")
-    if fitting and parts[1:] and parts[1].startswith("func") and parts[1] not in fitting:
+    if fitting and len(parts) > 1 and parts[1].startswith("func") and parts[1] not in fitting:
         parts[1] = fitting[0]
     return ".".join(parts)
 

@@ -376,7 +376,9 @@ class _Search:
         self.searched_files += 1
         if not is_secondary:
             self.program_files.append(path)
-        if self._shortest[_MAX_FILTER_TEXTS:] or any(text in content for text in self._shortest):
+        if len(self._shortest) > _MAX_FILTER_TEXTS or any(
+            text in content for text in self._shortest
+        ):
             for text, hit in self._find_lines(content, path, is_secondary=is_secondary):
                 kind = path if any(holder.runs(path) for holder in self.holders) else language
                 group = kind, *(holder.may_contain(path) for holder in self.holders)

@@ -104,7 +104,7 @@ def list_family_steps(alert: Alert, report: Report) -> list[str]:
     """Return the steps for all the locks of an alert; none if it has only one."""
     findings = filter(None, (change.notification.finding for change in alert.changes))
     locks = {id(finding.lock): finding.lock for finding in findings if finding.lock}.values()
-    if len(locks) <= 1 and not alert.changes[MAX_NAMED_LOCKS:]:
+    if len(locks) <= 1 and len(alert.changes) <= MAX_NAMED_LOCKS:
         return []
     # The steps above are only for the worst lock, which may be a healthy job beside the leak.
     prefixes = _narrow_prefixes(locks)

@@ -39,7 +39,7 @@ def list_blind_spots(check: CheckResult) -> Iterator[Notification]:
         return
     unchecked = list_unchecked_locks(check.policy.tables, report.prefixes)
     if names := sorted(table.prefix for table in unchecked):
-        more = f" and {len(names) - 1:,} more [[lock]] of the config file" if names[1:] else ""
+        more = f" and {len(names) - 1:,} more [[lock]] of the config file" if len(names) > 1 else ""
         yield make_note(
             f"This check skips {brief_name(names[0])}{more}.\n"
             "A [[lock]] is only checked if a [[prefix]] covers it. Add one, or run"

@@ -183,7 +183,7 @@ def _describe_still_open(message: Message) -> Iterator[str]:
         if changes:
             alerts.append(replace(alert, changes=changes))
     yield from (describe_still_open(alert, message.at) for alert in alerts[:MAX_STILL_OPEN])
-    if alerts[MAX_STILL_OPEN:]:
+    if len(alerts) > MAX_STILL_OPEN:
         yield and_more(len(alerts) - MAX_STILL_OPEN, "more open incident")
 
 

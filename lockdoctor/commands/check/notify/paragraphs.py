@@ -172,7 +172,7 @@ def _list_tags(alert: Alert, now: float) -> Iterator[str]:
         yield "escalated"
     # Say "another lock" only if more than one lock is involved. SPREAD also occurs when the same
     # lock gets a second finding, such as a deadlock.
-    elif alert.event is Event.SPREAD and alert.incident and alert.incident.named[1:]:
+    elif alert.event is Event.SPREAD and alert.incident and len(alert.incident.named) > 1:
         yield "another lock"
     elif recurrence is None:
         yield "again" if alert.event is Event.CAME_BACK else "new"
@@ -212,14 +212,14 @@ def name_new_locks(changes: Sequence[Change]) -> list[str]:
     """Return a line with the names of the newly reported locks among `changes`, if any."""
     new = (change for change in changes if change.event in {Event.OPENED, Event.CAME_BACK})
     names = list(dict.fromkeys(_name(change.notification) for change in new))
-    if names[MAX_LISTED_NAMES:]:
+    if len(names) > MAX_LISTED_NAMES:
         names[MAX_LISTED_NAMES:] = ["…"]
     return [f"  Also new: {', '.join(names)}"] if names else []
 
 
 def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
     """Yield lines on the family's other open findings, and their status counts."""
-    if alert.changes[1:]:
+    if len(alert.changes) > 1:
         statuses = Counter(change.notification.status for change in alert.changes)
         counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
         yield f"{_family(alert)} has {counts}. The others:" if _has_other_locks(alert) else "Also:"

@@ -49,7 +49,7 @@ def webhook_json(message: Message) -> Json:
     message = message.with_flags(UserFlags.for_other_machine)
     changes = _sort_worst_first(message)
     first = changes[0]
-    more = f", and {count(len(changes) - 1, 'more change')}" if changes[1:] else ""
+    more = f", and {count(len(changes) - 1, 'more change')}" if len(changes) > 1 else ""
     return {
         "schema_version": SCHEMA_VERSION,
         "id": digest(message.cluster.encode(), *map(_identify_change, changes)),
