@@ -29,9 +29,15 @@ from lockdoctor.output.messages.groups import group_locks, has_several_findings
 from lockdoctor.output.messages.incident_steps import list_incident_steps
 from lockdoctor.output.messages.keyless_leases import may_be_leaked_sessions
 from lockdoctor.output.messages.resolved import list_unused_locks
-from lockdoctor.output.messages.search_steps import FIND_PROCESS, dump_stacks
+from lockdoctor.output.messages.search_steps import dump_stacks
 from lockdoctor.output.messages.situations import Situation
-from lockdoctor.output.messages.steps import DEFAULT_WINDOW_S, Step, is_short, rescan_command
+from lockdoctor.output.messages.steps import (
+    DEFAULT_WINDOW_S,
+    Purpose,
+    Step,
+    is_short,
+    rescan_command,
+)
 from lockdoctor.output.messages.suggested_commands import Flags
 from lockdoctor.output.messages.summary import list_declared_jobs
 from lockdoctor.output.status import SUSPECT, headline_status
@@ -63,7 +69,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         # A session leak goes on until its lock is freed, so its steps come last.
         leaks = (block for block in blocks if block.situation is Situation.SESSION_LEAK)
         others = [step for block in leaks for step in block.steps if step.command]
-        others = [step for step in others if step.is_revoke or step.label == FIND_PROCESS]
+        others = [
+            step for step in others if step.purpose in {Purpose.REVOKE, Purpose.TRACE_SESSIONS}
+        ]
     else:
         # No key has a finding here, so it is safe to suggest freeing an expiring lock. In the
         # branch above, a reader would take "Free it now" to mean the lock with the finding.
@@ -78,7 +86,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     known = {step.command for step in steps}
     # After a lock's steps, "Find the process" would mean the lock's holder.
     others = [
-        step._replace(label="Trace the sessions") if step.label == FIND_PROCESS else step
+        step._replace(label="Trace the sessions")
+        if step.purpose is Purpose.TRACE_SESSIONS
+        else step
         for step in dict.fromkeys(others)
         if not (step.command and step.command in known)
     ]

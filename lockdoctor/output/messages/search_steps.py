@@ -36,7 +36,6 @@ from lockdoctor.output.messages.suggested_commands import Flags
 MAX_PORTS = 12
 """How many ports one step tries."""
 
-FIND_PROCESS = "Find the process"
 ON_EACH_HOST = "as root, on each host"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
@@ -132,9 +131,10 @@ def find_process(report: Report) -> Step:
     rerun = partial(rescan_command, report)
     if privilege := find_missing_privilege(report):
         return _search_again(privilege, report, rerun)
+    label, purpose = "Find the process", Purpose.TRACE_SESSIONS
     if report.local_processes is not None:
-        return Step(FIND_PROCESS, f"{report.user_flags.program} help processes")
-    return _search_locally(FIND_PROCESS, report, rerun)
+        return Step(label, f"{report.user_flags.program} help processes", purpose=purpose)
+    return _search_locally(label, report, rerun)._replace(purpose=purpose)
 
 
 def _list_processes(report: Report) -> list[LocalProcess]:

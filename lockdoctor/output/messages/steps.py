@@ -25,6 +25,8 @@ class Purpose(enum.Enum):
     """Run `init`, in case the lock is healthy."""
     INSPECT = enum.auto()
     """Run `show` on the finding's own lock."""
+    TRACE_SESSIONS = enum.auto()
+    """Find the process that keeps keyless leases alive. A retry with more privileges is OTHER."""
     DUMP = enum.auto()
     """Run py-spy or jcmd."""
     FIX = enum.auto()
