@@ -14,6 +14,7 @@ from lockdoctor.config.connection import (
     settings_from_environment,
     with_absolute_paths,
 )
+from lockdoctor.config.file import Config
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Policy, to_flag
@@ -23,7 +24,6 @@ from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.sources import select_sources
 from lockdoctor.output.messages.suggested_commands import prefix_argument
 from lockdoctor.runtime.program import PROGRAM, name_program
-lazy from lockdoctor.config.file import Config
 lazy from lockdoctor.etcd.connection.settings import ConnectionSettings
 
 _ETCDCTL_SETTINGS = (

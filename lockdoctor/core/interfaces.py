@@ -15,12 +15,12 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from msgspec import Struct
 
 from lockdoctor.core.evidence.coverage import Stage
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
 lazy from lockdoctor.core.analysis.live_events import LockEvent
 lazy from lockdoctor.core.inference.watch_events import WatchEvent
 lazy from lockdoctor.core.locks.actions import WriteResult
-lazy from lockdoctor.core.locks.alarms import ClusterAlarm
-lazy from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
-lazy from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
 lazy from lockdoctor.core.locks.plain_keys import MayMatter
 lazy from lockdoctor.core.locks.progress_page import PageSample
 lazy from lockdoctor.core.model.cached_verdicts import StoredCache

@@ -5,9 +5,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from lockdoctor.errors import ConfigError, format_install_hint
+from lockdoctor.lint.findings import LintReport
 from lockdoctor.lint.source_files import read_sources
 lazy from lockdoctor.lint.engine import lint_sources  # needs the extra
-lazy from lockdoctor.lint.findings import LintReport
 
 
 def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:

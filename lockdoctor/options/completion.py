@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import typer
-lazy from typer.completion import get_completion_script  # type: ignore[attr-defined]  # rarely needed
+from typer.completion import get_completion_script  # type: ignore[attr-defined]
 
 from lockdoctor.errors import ConfigError
 

@@ -1,10 +1,10 @@
 """Declare options as dataclass fields, parse their values, and suggest fixes for typos."""
 
+import difflib
 import enum
 from collections.abc import Iterable
 from dataclasses import MISSING, dataclass, field, fields
 from typing import Any, dataclass_transform
-lazy import difflib
 
 import typer
 

@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.status import lock_status
-lazy from lockdoctor.core.report.findings import LockReport
 
 
 class LockFacts(Struct, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from lockdoctor.core import formatting
 from lockdoctor.core.evidence.holds import FarBeyondPast, UsualLength
+from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.locks.locks import Kind, Lock
@@ -20,6 +21,7 @@ from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.findings import LockReport, count_covered_locks, expand_in_order
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.status import (
     FINDING_TONES,
@@ -31,8 +33,6 @@ from lockdoctor.output.status import (
     verdict_tone,
 )
 from lockdoctor.output.ttl_history import TtlHistory, ttl_history
-lazy from lockdoctor.core.evidence.process_data import SessionCreator
-lazy from lockdoctor.core.report.report import Report
 
 MAX_ROWS = 12
 """The most rows or blocks that a report shows without --all."""

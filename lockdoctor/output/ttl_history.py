@@ -8,9 +8,9 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core.inference.deadlines import is_usable
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.leases import LeaseSample
-lazy from lockdoctor.core.inference.ttl_resets import RenewalTrace
 
 BARS = "▁▂▃▄▅▆▇█"
 GAP = "·"

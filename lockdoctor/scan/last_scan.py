@@ -10,17 +10,17 @@ from msgspec.structs import replace
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.formatting import display_name, format_datetime
 from lockdoctor.core.locks.policy_digest import policy_digest
+from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.errors import ConfigError, FileRefusedError, HistoryError
 from lockdoctor.etcd.client import connect
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.reader import open_reader
 from lockdoctor.options.cluster import EVERY_KEY, LimitFlags
+from lockdoctor.options.run import SetupFlags
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
-lazy from lockdoctor.core.model.history_rows import StoredScan
-lazy from lockdoctor.etcd.connection.settings import ConnectionSettings
-lazy from lockdoctor.options.run import SetupFlags
-lazy from lockdoctor.scan.prepare import Run
+from lockdoctor.scan.prepare import Run
 
 
 def repeat_last_scan[F: SetupFlags](run: Run[F]) -> Run[F] | None:

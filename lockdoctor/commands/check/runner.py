@@ -20,7 +20,9 @@ from lockdoctor.commands.check.ranges import Range, convert_range_to_seconds, pa
 from lockdoctor.commands.check.reporter import CheckReporter, build_reporter, error_text, load_job
 from lockdoctor.config.file import Config
 from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ConfigError, WrongClusterError
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.options.cluster import select_prefixes
 from lockdoctor.runtime.clock import SystemClock
@@ -42,8 +44,6 @@ lazy from lockdoctor.commands.check.remediate import (  # only with --treat
     prepare_remediation,
     remediate_leaks,
 )
-lazy from lockdoctor.core.report.report import Report
-lazy from lockdoctor.etcd.connection.settings import ConnectionSettings
 
 INTERRUPTED_MESSAGE = "Interrupted by a signal before the first result."
 

@@ -5,20 +5,20 @@ import sys
 from functools import partial
 from pathlib import Path
 
+from lockdoctor.errors import NotFoundError
+from lockdoctor.files.safe_writes import HTML, check_output_path, write_file
 from lockdoctor.options.formats import FormatFlags
 from lockdoctor.options.parsers import option, option_group
 from lockdoctor.options.run import HistorySourceFlags
 from lockdoctor.runtime.exit_status import ExitStatus
+from lockdoctor.runtime.terminal import print_message, write_result
 lazy from lockdoctor.commands.fleet.render import fleet_parts, fleet_sections  # loads rich
 lazy from lockdoctor.commands.history.json_output import write_fleet
 lazy from lockdoctor.config.redaction import redact_command_line
-lazy from lockdoctor.errors import NotFoundError
-lazy from lockdoctor.files.safe_writes import HTML, check_output_path, write_file
 lazy from lockdoctor.history.location import resolve_history_place
 lazy from lockdoctor.history.reader import open_reader  # loads sqlite3
 lazy from lockdoctor.output.html.page import PageOrigin, render_footer, write_html_page
 lazy from lockdoctor.runtime.clock import SystemClock
-lazy from lockdoctor.runtime.terminal import print_message, write_result
 
 EXAMPLES = """\b
 Examples:

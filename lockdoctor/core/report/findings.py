@@ -10,15 +10,20 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import LeakingCode
+from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.evidence.queue import Blocks, Ending, HolderWaits
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
+from lockdoctor.core.inference.holds import HoldAge, WriteRate
+from lockdoctor.core.inference.lease_origin import LeaseOrigin
+from lockdoctor.core.inference.queue_activity import QueueActivity
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Renewal, Seniority
-from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS
+from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockKey, Renewal, Seniority
+from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS, HoldBounds, HoldRecord
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     FLAGGING_VERDICTS,
@@ -29,13 +34,6 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
-lazy from lockdoctor.core.evidence.holder_state import HolderState
-lazy from lockdoctor.core.inference.holds import HoldAge, WriteRate
-lazy from lockdoctor.core.inference.lease_origin import LeaseOrigin
-lazy from lockdoctor.core.inference.queue_activity import QueueActivity
-lazy from lockdoctor.core.inference.ttl_resets import RenewalTrace
-lazy from lockdoctor.core.locks.locks import Lock
-lazy from lockdoctor.core.model.hold_lengths import HoldBounds, HoldRecord
 
 MIN_REGULAR_RELEASES = 5
 """

@@ -8,11 +8,32 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core.evidence.cluster_changes import ClusterChange, OwnershipPeriod
-from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.keys import SessionsAlike
+from lockdoctor.core.evidence.process_data import (
+    CounterChanges,
+    LocalProcess,
+    ProcessId,
+    ProcessReport,
+    SessionCreator,
+)
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold, LockId, LockKey
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.prior_runs import (
+    BlockedHold,
+    KeylessCount,
+    PriorFinding,
+    ResolvedFinding,
+)
+from lockdoctor.core.model.recent_runs import SeenHolder, SessionFacts
 from lockdoctor.core.model.verdict import Severity, UndeterminedReason, Verdict, VerdictKind
+from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.cluster_map import Instance
 from lockdoctor.core.report.code_list import CodeList
 from lockdoctor.core.report.findings import (
+    CachedLocks,
     Finding,
     LockReport,
     SessionReport,
@@ -23,6 +44,7 @@ from lockdoctor.core.report.findings import (
 )
 from lockdoctor.core.report.notes import (
     EmptyPrefix,
+    Note,
     SamplesReused,
     SimilarPrefix,
     UnleasedLockNames,
@@ -37,29 +59,6 @@ from lockdoctor.core.report.unknown_keys import (
     select_unknown_rows,
 )
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
-lazy from lockdoctor.core.evidence.coverage import CoverageGap
-lazy from lockdoctor.core.evidence.keys import SessionsAlike
-lazy from lockdoctor.core.evidence.process_data import (
-    CounterChanges,
-    LocalProcess,
-    ProcessId,
-    ProcessReport,
-    SessionCreator,
-)
-lazy from lockdoctor.core.locks.alarms import ClusterAlarm
-lazy from lockdoctor.core.locks.leases import LeaseId
-lazy from lockdoctor.core.locks.locks import Hold, LockId, LockKey
-lazy from lockdoctor.core.model.hold_lengths import PastHold
-lazy from lockdoctor.core.model.prior_runs import (
-    BlockedHold,
-    KeylessCount,
-    PriorFinding,
-    ResolvedFinding,
-)
-lazy from lockdoctor.core.model.recent_runs import SeenHolder, SessionFacts
-lazy from lockdoctor.core.report.blocking_tree import BlockedLock
-lazy from lockdoctor.core.report.findings import CachedLocks
-lazy from lockdoctor.core.report.notes import Note
 
 
 class ClusterInfo(Struct, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 import contextlib
 import ipaddress
 import os
+import pwd
 import re
 import sys
 from collections import defaultdict
@@ -10,7 +11,6 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
-lazy import pwd  # not on every platform
 
 from lockdoctor.core.evidence.process_data import Frame, Listener, LocalProcess
 from lockdoctor.processes.local import containers, go_binary
