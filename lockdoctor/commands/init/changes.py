@@ -1,6 +1,5 @@
 """Change the config file after showing what that does, or only print the change."""
 
-import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO
@@ -91,8 +90,7 @@ def write_change(
     added = _count_additions(file, tables, comments)
     outcome = f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
     if file.is_new:  # `serve` watches only the files that it has read
-        path = safe(shlex.quote(str(file.path.absolute())))
-        outcome += f"\nIf `serve` is running, restart it with --config {path}"
+        outcome += "\nIf `serve` is running, restart it with this file as its --config."
     return outcome
 
 

@@ -47,5 +47,5 @@ def test_only_a_new_file_needs_a_restart_of_serve(tmp_path, monkeypatch, is_new)
 
     _, *advice = write_change(file, [], [], None).splitlines()
 
-    restart = f"If `serve` is running, restart it with --config '{tmp_path / path}'"
+    restart = "If `serve` is running, restart it with this file as its --config."
     assert advice == ([restart] if is_new else [])
