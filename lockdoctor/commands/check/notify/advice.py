@@ -108,7 +108,9 @@ def list_family_steps(alert: Alert, report: Report) -> list[str]:
         return []
     # The steps above are only for the worst lock, which may be a healthy job beside the leak.
     prefixes = _narrow_prefixes(locks)
-    free = ask_about_each(locks, report, prefixes)
+    cycles = {lock.cycle.first_lock if lock.cycle else None for lock in locks}
+    is_one_cycle = len(cycles) == 1 and None not in cycles  # whose own steps cover all its locks
+    free = None if is_one_cycle else ask_about_each(locks, report, prefixes)
     steps = Step("List them", rescan_command(report, prefixes=prefixes or None)), free
     return [format_step(step) for step in steps if step and is_short(step)]
 
