@@ -93,7 +93,7 @@ def test_prompt_repeats_that_a_name_suggests_a_leader(incident, name, is_doubted
     screens = [unwrapped(incident.run(line, "\n")) for line in ("scan /l/", "revoke -p /l/")]
 
     assert "Press Enter" in screens[1]
-    assert ("suggests a leader" in screens[0]) is is_doubted
+    assert ("Named like a leader" in screens[0]) is is_doubted
     assert ("healthy leader" in screens[1]) is is_doubted
 
 
