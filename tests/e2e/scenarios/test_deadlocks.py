@@ -63,8 +63,9 @@ def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_both(
         stacks = user.paste(f"{command} {profiles}").stdout
         show = f"lockdoctor show {rings[2][0].decode()} --endpoints {etcd.endpoint} {profiles}"
 
-        with_stack = re.findall(
-            r"^(\S+) +deadlock .*\n  Its process waits in Lock < nest \(leaks.go:",
+        with_stack = re.findall(  # adjacent rows share an equal line
+            r"^(\S+) +deadlock .*\n(?=(?:\S+ +deadlock .*\n)*"
+            r"  Its process waits in Lock < nest \(leaks.go:)",
             stacks,
             re.MULTILINE,
         )

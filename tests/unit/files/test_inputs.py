@@ -179,6 +179,7 @@ NOT_USER_INPUT = {
     "etcd/local_server.py": "the demo's etcd binary and its log",
     "history/database/paths.py": "the headers of SQLite's files",
     "remediation/journal_file.py": "opens the journal under a lock, and passes it to the reader",
+    "processes/local/containers.py": "a namespace in /proc",
     "processes/local/memory.py": "the memory of a process",
     "processes/local/liveness.py": "/proc",
     "processes/local/procfs.py": "/proc",
