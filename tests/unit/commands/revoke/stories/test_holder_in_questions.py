@@ -77,10 +77,12 @@ def test_holder_that_only_the_scan_identified_gets_its_log(
     host.change(PID, replies=SeenReplies(new=frozenset({lease})))
     incident.run("scan /l/ --local")
     host.change(PID, replies=SeenReplies())
-    if not is_same_host:  # where another process can have the same name and PID
-        monkeypatch.setattr(socket, "gethostname", lambda: "another-host")
 
-    screen = incident.run("revoke -p /l/ --local", "\n")
+    # The incident has patched the name too, so this patch must be undone before that one.
+    with monkeypatch.context() as patch:
+        if not is_same_host:  # where another process can have the same name and PID
+            patch.setattr(socket, "gethostname", lambda: "another-host")
+        screen = incident.run("revoke -p /l/ --local", "\n")
 
     assert f"Holder: python3 (pid {PID})" in screen
     assert (f"Log: {LOG}" in screen) is is_same_host
