@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import BinaryIO, NamedTuple
 
+from lockdoctor.processes.local.words import find_all
+
 ETCD_CLIENT = b".(*lessor).recvKeepAliveLoop\0"
 """A function of etcd's Go client. Names survive stripping, because tracebacks need them."""
 
@@ -150,17 +152,11 @@ class GoImage:
                 return int(first_address + offset - start)
         raise IndexError(offset)
 
-    def find_all(self, text: bytes, within: range) -> Iterator[int]:
-        """Yield each file offset of a text."""
-        offset = within.start - 1
-        while (offset := self.data.find(text, offset + 1, within.stop)) >= 0:
-            yield offset
-
     def find_pointers(self, offset: int, within: range) -> Iterator[int]:
         """Yield the file offset of each pointer to a file offset."""
         pointer = struct.pack("<Q", self.find_address(offset))
         # The search skips ahead by a text's last byte, and zeros are everywhere.
-        found = self.find_all(pointer.rstrip(b"\0"), within)
+        found = find_all(self.data, pointer.rstrip(b"\0"), within)
         return (at for at in found if self.data[at : at + len(pointer)] == pointer)
 
     def list_structs(self, field_name: str, within: range) -> Iterator[dict[str, Field]]:
@@ -170,7 +166,8 @@ class GoImage:
         The collector and reflection need these type descriptors, so stripping keeps them.
         """
         # A name is a byte of flags, its length and its text.
-        for name_at in self.find_all(bytes([0, len(field_name)]) + field_name.encode(), within):
+        name = bytes([0, len(field_name)]) + field_name.encode()
+        for name_at in find_all(self.data, name, within):
             for at in self.find_pointers(name_at, within):
                 step = _STRUCT_FIELD.size
                 fields = dict(self._read_fields(at - step, -step))

@@ -15,7 +15,7 @@ from typing import BinaryIO, NamedTuple, Self
 from lockdoctor.core.evidence.go_names import TYPE_ARGUMENTS
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.processes.local.go_binary import DAMAGE_ERRORS, GoImage
-from lockdoctor.processes.local.words import WORD_BYTES
+from lockdoctor.processes.local.words import WORD_BYTES, find_all
 
 _TABLE_MAGIC = b"\xf1\xff\xff\xff\0\0"
 _TABLE_HEADER = struct.Struct("<7xBQ16x5Q")
@@ -79,7 +79,7 @@ class FunctionTable:
     @classmethod
     def find(cls, image: GoImage) -> Self | None:
         """Return the table, which has no section of its own if an external linker was used."""
-        for offset in image.find_all(_TABLE_MAGIC, image.loaded):
+        for offset in find_all(image.data, _TABLE_MAGIC, image.loaded):
             with suppress(*DAMAGE_ERRORS):  # the same bytes can be a constant in some code
                 return cls(image, offset)
         return None

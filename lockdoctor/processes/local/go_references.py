@@ -15,7 +15,7 @@ from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local.go_heap import ARENA_BYTES, SlotState
 from lockdoctor.processes.local.go_process import GoProcess, Stack
 from lockdoctor.processes.local.go_sessions import SWAPPED, are_options
-from lockdoctor.processes.local.words import WORD_BYTES
+from lockdoctor.processes.local.words import WORD_BYTES, find_all
 
 MAX_HOPS = 2
 """
@@ -154,7 +154,7 @@ def find_keys_without_text(process: GoProcess, keys: Collection[bytes]) -> set[b
         heap.refresh()
         # An object can straddle two chunks.
         data = chunk + memory.read(address + len(chunk), max(end_lengths))
-        for offset in _find_all(data, starts):
+        for offset in (at for start in starts for at in find_all(data, start)):
             for end in (offset + length for length in end_lengths):
                 if data[offset:end] not in texts.by_end:
                     continue
@@ -168,10 +168,3 @@ def find_keys_without_text(process: GoProcess, keys: Collection[bytes]) -> set[b
     if missing and memory.skipped:
         raise ProcessReadError(SWAPPED)
     return missing
-
-
-def _find_all(data: bytes, texts: Iterable[bytes]) -> Iterator[int]:
-    for text in texts:
-        offset = -1
-        while (offset := data.find(text, offset + 1)) >= 0:
-            yield offset

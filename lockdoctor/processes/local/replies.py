@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.processes.local.words import find_all
 from lockdoctor.processes.source_types import AwaitedReplies
 
 MAX_REPLY_BYTES = 1024
@@ -101,12 +102,12 @@ class ReplyFinder:
                 yield Reply(address + offset, LeaseId(lease), revision)
 
     def _parse(self, data: bytes) -> Iterator[_Parsed]:
-        for offset in _find_all(data, self._binary):
+        for offset in find_all(data, self._binary):
             yield from _parse_grpc(data, offset - _CLUSTER_OFFSET)
-        for offset in _find_all(data, self._text):
+        for offset in find_all(data, self._text):
             if match := _JSON.match(data, offset):
                 yield offset, int(match["lease"]), int(match["revision"]), int(match["ttl"])
-        for offset in _find_all(data, self._word):
+        for offset in find_all(data, self._word):
             yield from _parse_java(data, offset)
 
 
@@ -134,12 +135,6 @@ def _parse_java(data: bytes, offset: int) -> Iterator[_Parsed]:
             lease, ttl, following = layout.unpack_from(data, header_at - layout.size)
             if following != ttl:  # in the reply to TimeToLive, the granted TTL follows
                 yield offset, lease, revision, ttl
-
-
-def _find_all(data: bytes, needle: bytes) -> Iterator[int]:
-    offset = -1
-    while (offset := data.find(needle, offset + 1)) >= 0:
-        yield offset
 
 
 def _encode_varint(number: int) -> bytes:

@@ -1,6 +1,7 @@
-"""Finds many 64-bit words in a heap in one pass, at C speed."""
+"""Finds a text, or many 64-bit words, in a heap or a binary in one pass, at C speed."""
 
 from collections.abc import Iterable, Iterator
+from mmap import mmap
 
 WORD_BYTES = 8
 
@@ -8,6 +9,13 @@ _MAX_DIRECT_LOOKUPS = 256
 """Looking up this many words takes about as long as applying one table to a chunk."""
 
 _NONZERO_TO_ONE = bytes([0] + [1] * 255)
+
+
+def find_all(data: bytes | mmap, text: bytes, within: range | None = None) -> Iterator[int]:
+    """Yield each offset of a text."""
+    offset, end = (-1, len(data)) if within is None else (within.start - 1, within.stop)
+    while (offset := data.find(text, offset + 1, end)) >= 0:
+        yield offset
 
 
 class WordFinder:
@@ -45,8 +53,7 @@ class WordFinder:
                 if not (mask := mask & int.from_bytes(column, "little")):
                     return
             candidates = mask.to_bytes(len(bits), "little").translate(_NONZERO_TO_ONE)
-        index = -1
-        while (index := candidates.find(1, index + 1)) >= 0:
+        for index in find_all(candidates, b"\1"):
             offset = index * WORD_BYTES
             if word := self._words.get(chunk[offset : offset + WORD_BYTES]):
                 yield offset, word
