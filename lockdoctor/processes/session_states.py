@@ -14,7 +14,6 @@ from lockdoctor.core.analysis.held_mutexes import find_mutex_key
 from lockdoctor.core.evidence.holder_state import HeldMutex, HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import LocalProcess, SessionCreator, SessionState
 from lockdoctor.core.evidence.processes import SessionDropped
-from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport, SessionReport
@@ -88,9 +87,8 @@ class SessionStates:
 
         verdicts = tuple(map(extend, report.verdicts))
         # A leader waits for life, and need not keep its Mutex.
-        has_short_holds = report.short_holds is not None and report.short_holds.is_own
-        may_lead = has_leader_word(report.lock.name, has_short_holds=has_short_holds)
-        state = None if may_lead and not report.is_declared_job else holders.get(key.key)
+        may_lead = report.has_leader_name and not report.is_declared_job
+        state = None if may_lead else holders.get(key.key)
         return replace(
             report,
             session_state=self.find(lease_id),

@@ -64,3 +64,8 @@ class HolderState(Struct, frozen=True, kw_only=True):
         """Whether nothing has worked under the lock for long. A slow job looks the same."""
         is_idle = self.fact is HolderFact.WAITING and not self.has_running_children
         return is_idle and self.waited_s >= MIN_HANG_S
+
+    @property
+    def may_be_stuck(self) -> bool:
+        """Whether the hold is a probable leak or a possible hang."""
+        return self.is_probable_leak or self.is_possible_hang

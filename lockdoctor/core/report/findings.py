@@ -240,10 +240,15 @@ class LockReport(Struct, frozen=True, kw_only=True):
         return not has_usual_length and self.family_releases < MIN_REGULAR_RELEASES
 
     @property
+    def has_leader_name(self) -> bool:
+        """Whether the name suggests a leader, given the lock's own short holds."""
+        has_short_holds = self.short_holds is not None and self.short_holds.is_own
+        return has_leader_word(self.lock.name, has_short_holds=has_short_holds)
+
+    @property
     def is_presumed_leader(self) -> bool:
         """Whether the lock is only suspect or in a cycle, named like a leader, and undeclared."""
-        has_short_holds = self.short_holds is not None and self.short_holds.is_own
-        if not has_leader_word(self.lock.name, has_short_holds=has_short_holds):
+        if not self.has_leader_name:
             return False
         leak = self.leak
         is_declared = self.is_declared_job or self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}

@@ -115,7 +115,7 @@ def _add_activity(lock: LockReport) -> LockReport:
 def _flag_holder(lock: LockReport, policy: Policy) -> LockReport:
     """Suspect an unknown lock whose holder has probably leaked it, or may be hung."""
     state = lock.holder_state
-    if not (state and state.fact and (state.is_probable_leak or state.is_possible_hang)):
+    if not (state and state.fact and state.may_be_stuck):
         return lock
     if lock.lock.kind is not Kind.LOCK or lock.cycle or lock.max_hold_s is not None:
         return lock

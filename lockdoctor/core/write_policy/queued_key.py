@@ -132,8 +132,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         """Return whether only its name suggests a leader, and no [[lock]] says otherwise."""
         report = self.report
         is_undeclared = self.known_kind.kind is Kind.LOCK and not report.has_own_table
-        has_short_holds = report.short_holds is not None and report.short_holds.is_own
-        return is_undeclared and has_leader_word(report.lock.name, has_short_holds=has_short_holds)
+        return is_undeclared and report.has_leader_name
 
     @property
     def verdicts(self) -> list[Verdict]:

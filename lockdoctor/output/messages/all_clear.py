@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.holds import ReleasedAfter
 from lockdoctor.core.formatting import ALL_FLAG_HINT, count, duration, format_hold_time
 from lockdoctor.core.model.verdict import UndeterminedReason, VerdictKind
@@ -59,13 +58,9 @@ def qualify_all_clear(report: Report) -> Iterator[str]:
         holds = count(count_covered_locks(usual), "hold is", "holds are")
         yield f"{holds} no longer than previous ones. {RESTART_LOOKS_THE_SAME}."
     # A limit excuses a hold, but does not hide that its holder has dropped it or is stuck.
-    stuck = (lock for lock in locks if lock.holder_state and _is_stuck(lock.holder_state))
+    stuck = (lock for lock in locks if lock.holder_state and lock.holder_state.may_be_stuck)
     for lock in islice(stuck, MAX_NAMED):
         yield f"{brief_title(lock)}: {describe_holder_state(lock.holder_state)}"
-
-
-def _is_stuck(state: HolderState) -> bool:
-    return state.is_probable_leak or state.is_possible_hang
 
 
 def describe_declared_jobs(report: Report) -> str:
