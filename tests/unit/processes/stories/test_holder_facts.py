@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.errors import ClusterError
 from lockdoctor.processes.local.local_source import LocalProcesses
 from lockdoctor.processes.source_types import ProcessData
 
@@ -107,6 +108,17 @@ def test_hold_that_was_released_before_its_mutex_was_collected_is_no_leak(
         host.during_read = lambda: incident.unlock("/l/job", lease)
 
     assert bool(incident.json("scan /l/ --local --window 0")["findings"]) != is_released
+
+
+def test_dropped_hold_that_cannot_be_read_again_is_a_coverage_gap(incident, host):
+    incident.lock("/l/job")
+    host.state = LEAK
+    host.during_read = lambda: setattr(incident.cluster, "unreachable", ClusterError("it is down"))
+
+    document = incident.json("scan /l/ --local --window 0")
+
+    assert not document["findings"]
+    assert [gap["what"] for gap in document["unseen"]] == ["keys at the end of the run"]
 
 
 @pytest.mark.parametrize(("name", "has_fact"), [("/l/job", True), ("/l/leader", False)])
