@@ -1,6 +1,6 @@
 """Read the keys of one prefix at both ends of a scan, and watch them in between."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import filterfalse
 
@@ -136,27 +136,29 @@ class PrefixReader:
         last_revision = self._last.revision
         return tuple(event for event in self._watch.events if not is_after(event, last_revision))
 
-    @property
-    def only_gained_keys(self) -> bool:
-        """Whether no lock was held at first, and the watch saw nothing but writes of new keys."""
-        if self.has_gap or any(lock.kind in CONTENDED_KINDS for lock in self.locks):
+    def has_learned_nothing(self, is_sampled: Callable[[LeaseId], bool]) -> bool:
+        """
+        Return whether the run saw no hold go on, and none end in a known way.
+
+        That is so if keys were only added, or left before their lease's first sample. Such a key
+        may have been released, or may have expired.
+        """
+        missed = [key.key for key in self.list_deleted_keys() if not is_sampled(key.lease_id)]
+        deleted = (event.key for event in self.events if isinstance(event, KeyDeleted))
+        if self.has_gap or sorted(deleted) != sorted(missed):
             return False
-        if any(isinstance(event, KeyDeleted) for event in self.events):
-            return False
+        holders = {lock.keys[0].key for lock in self.locks if lock.kind in CONTENDED_KINDS}
         written = (event.key for event in self.events if isinstance(event, KeyPut))
-        return all(key.create_revision > self.first.revision for key in written)
+        return holders.issubset(missed) and all(
+            key.create_revision > self.first.revision for key in written
+        )
 
     @property
-    def has_new_lock_at_last_read(self) -> bool:
-        """Whether the second read found a new lock, or the prefix's first registration."""
+    def has_lock_at_last_read(self) -> bool:
+        """Whether the second read found a lock, or the prefix's first registration."""
         kinds = CONTENDED_KINDS if self.locks else (*CONTENDED_KINDS, Kind.REGISTRATION)
         locks = self._group_into_locks(self._last.keys) if self._last else ()
-        return any(
-            key.create_revision > self.first.revision
-            for lock in locks
-            if lock.kind in kinds
-            for key in lock.keys
-        )
+        return any(lock.kind in kinds for lock in locks)
 
     @property
     def leases(self) -> set[LeaseId]:

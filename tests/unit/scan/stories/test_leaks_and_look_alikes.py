@@ -471,6 +471,25 @@ def test_lock_acquired_during_scan_of_empty_prefix_and_never_released_is_suspect
     assert report.watched_s <= SCAN.window_s
 
 
+@pytest.mark.parametrize("is_released", [True, False])
+@pytest.mark.parametrize("was_waiting", [True, False])
+def test_lock_that_changes_hands_before_its_first_sample_is_classified(
+    scenario, was_waiting, is_released
+):
+    first = scenario.lock()
+    waiter = scenario.lock() if was_waiting else None
+
+    def hand_over(newcomer):
+        scenario.cluster.revoke(first.lease_id)
+        for key in filter(None, (waiter, newcomer)) if is_released else ():
+            scenario.later(2.0, partial(scenario.cluster.revoke, key.lease_id))
+
+    _acquire_right_after_first_read(scenario, hand_over)
+    (lock,) = scenario.run().all_locks
+
+    assert lock.verdict.kind is (VerdictKind.HEALTHY if is_released else VerdictKind.SUSPECTED_LEAK)
+
+
 def _register(scenario, address=b"192.0.2.7:80"):
     lease_id = scenario.cluster.session(10)
     return scenario.cluster.put(b"/l/api.rpc/%d" % lease_id, address, lease_id)
