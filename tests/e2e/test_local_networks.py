@@ -1,13 +1,11 @@
 """--local with proxies and containers, for which network namespaces stand in."""
 
 import contextlib
-import json
 import os
 import shlex
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -19,7 +17,8 @@ from tests.support.etcd.servers import EtcdServer
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.go_programs import SOURCES
-from tests.support.lock_clients import LockClientProcess, eventually
+from tests.support.lock_clients import eventually
+from tests.support.networks import DATABASE, HOST, POD, Networks, Node
 from tests.support.output.screen import holder_lines
 from tests.support.processes import programs
 from tests.support.processes.clients import (
@@ -31,7 +30,6 @@ from tests.support.processes.clients import (
     screen,
     start_holder,
 )
-from tests.support.programs import installed
 
 pytestmark = [
     pytest.mark.etcd,
@@ -40,102 +38,6 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.skipif(sys.platform != "linux" or not shutil.which("go"), reason="Linux and Go"),
 ]
-
-HOST, DATABASE, POD = 1, 2, 3
-
-RELAY = """
-import asyncio, sys
-async def copy(reader, writer):
-    while data := await reader.read(65536):
-        writer.write(data)
-async def relay(reader, writer):
-    upstream = await asyncio.open_connection(*sys.argv[2].split(":"))
-    await asyncio.gather(copy(reader, upstream[1]), copy(upstream[0], writer))
-async def main():
-    await (await asyncio.start_server(relay, *sys.argv[1].split(":"))).serve_forever()
-asyncio.run(main())
-"""
-"""A TCP proxy from its first argument to its second, like Docker's for a published port."""
-
-CONTAINER = """
-echo "$1" >/proc/sys/kernel/hostname
-read -r pid rest </proc/self/stat
-echo '{"event": "contained", "pid": '$pid'}'
-mount -t proc proc /proc
-shift
-exec "$@" 2>&1
-"""
-"""Sets a host name, prints the PID that the host sees, and runs a program with output on a pipe."""
-
-
-class Networks:
-    """A host with a bridge to two containers. Their addresses are unique to this process."""
-
-    def __init__(self, stack, etcd_binary, directory):
-        """Create the namespaces, until an ExitStack closes."""
-        self._stack, self._etcd_binary, self._directory = stack, etcd_binary, directory
-        self._ip = installed("ip", "iproute2")
-        host = self._name(HOST)
-        for side in (HOST, DATABASE, POD):
-            add = [self._ip, "netns", "add", self._name(side)]
-            if subprocess.run(add, check=False, capture_output=True).returncode:
-                pytest.skip("this user may not create network namespaces")
-            stack.callback(self._configure, f"netns delete {self._name(side)}")
-        self._configure(f"-n {host} link add eth0 type bridge")
-        for side in (DATABASE, POD):
-            pair = f"veth{side} type veth peer name eth0 netns {self._name(side)}"
-            self._configure(f"-n {host} link add {pair}")
-            self._configure(f"-n {host} link set veth{side} master eth0 up")
-        for side in (HOST, DATABASE, POD):
-            self._configure(f"-n {self._name(side)} address add {self.ip(side)}/29 dev eth0")
-            for device in ("lo", "eth0"):
-                self._configure(f"-n {self._name(side)} link set {device} up")
-
-    def ip(self, side):
-        subnet = os.getpid() % (1 << 13) * 8
-        return f"198.18.{subnet >> 8}.{subnet % 256 + side}"
-
-    def inside(self, side):
-        return (self._ip, "netns", "exec", self._name(side))
-
-    def start_etcd(self, side, address="0.0.0.0"):  # noqa: S104
-        flags = [
-            f"--data-dir={self._directory / str(side)}",
-            f"--listen-client-urls=http://{address}:2379",
-            "--advertise-client-urls=http://127.0.0.1:2379",
-        ]
-        self._start(side, self._etcd_binary, *flags, port=2379)
-
-    def start_relay(self, side, port, target):
-        self._start(side, sys.executable, "-c", RELAY, f"127.0.0.1:{port}", target, port=port)
-
-    def start_holder(self, side, endpoint):
-        return start_holder(self._stack, endpoint, "leak", wrapper=self.inside(side))
-
-    def start_container(self, side, hostname, lock):
-        """Leak a lock in new PID, mount and UTS namespaces. Return the PID that the host sees."""
-        unshare = ("unshare", "--pid", "--mount", "--uts", "--kill-child")
-        holder = (programs.current(), f"{self.ip(HOST)}:2379", "leak", lock)
-        command = [*self.inside(side), *unshare, "sh", "-ec", CONTAINER, "sh", hostname, *holder]
-        process = self._stack.enter_context(LockClientProcess(command, read=json.loads))
-        process.wait_for("ready")
-        return process.wait_for("contained")[0]["pid"]
-
-    def run(self, side, *command):
-        command = [*self.inside(side), *command]
-        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
-
-    def _start(self, side, *command, port):
-        process = subprocess.Popen([*self.inside(side), *command], stderr=subprocess.DEVNULL)
-        self._stack.enter_context(process)
-        self._stack.callback(process.kill)
-        eventually(lambda: self.run(side, "ss", "-Htln", f"sport = {port}"), within_s=60)
-
-    def _name(self, side):
-        return f"lockdoctor-{os.getpid()}-{side}"
-
-    def _configure(self, arguments):
-        subprocess.run([self._ip, *arguments.split()], check=True)
 
 
 @pytest.fixture
@@ -158,24 +60,19 @@ def test_holder_in_a_container_is_named_but_not_a_client_of_its_own_etcd(network
 
 def test_holders_of_one_program_are_told_apart_by_pod_or_host_and_address(networks, tmp_path):
     networks.start_etcd(HOST)
-    in_pod = networks.start_container(POD, "web-0", "/locks/a")
-    in_container = networks.start_container(DATABASE, "web-1", "/locks/b")
+    leak = (programs.current(), f"{networks.ip(HOST)}:2379", "leak")
+    first, in_pod = networks.start_container(POD, "web-0", *leak, "/locks/a")
+    second, in_container = networks.start_container(DATABASE, "web-1", *leak, "/locks/b")
+    first.wait_for("ready")
+    second.wait_for("ready")
     pod_address, container_address = (
         networks.run(side, "ss", "-Htn", "dport = 2379").split()[3] for side in (POD, DATABASE)
     )
-    uid, container = "0aa7a2af-2190-4807-8f52-0c05d8a2af21", "3f9ba2af2190" + "5" * 52
-    pod, logs = "invoices-7d9f8b6c5-x2x9k", tmp_path / "log"
-    (logs / "pods" / f"payments_{pod}_{uid}").mkdir(parents=True)
-    (logs / "containers").mkdir()
-    (logs / "containers" / f"{pod}_payments_app-{container}.log").touch()
-    (tmp_path / "cgroup").write_text(f"0::/kubepods/burstable/pod{uid}/{container}\n")
+    node, pod = Node(networks, tmp_path), "invoices-7d9f8b6c5-x2x9k"
+    container = node.add_pod("payments", pod, in_pod)[:12]
 
     def run_on_node(*args):
-        # Only this run sees the kubelet's directories and the pod's cgroup.
-        script = 'mount --bind "$1" /var/log; mount --bind "$2" "$3"; shift 3; exec "$@"'
-        mounts = (logs, tmp_path / "cgroup", Path("/proc", str(in_pod), "cgroup"))
-        node = (*networks.inside(HOST), "unshare", "--mount", "sh", "-ec", script, "sh", *mounts)
-        command = [*node, *PROGRAM, *args, "--endpoints=127.0.0.1:2379"]
+        command = [*node.inside, *PROGRAM, *args, "--endpoints=127.0.0.1:2379"]
         environ = {**os.environ, "COLUMNS": "100", "XDG_STATE_HOME": str(tmp_path / "state")}
         result = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
         return Scanned(status=result.returncode, stdout=result.stdout, stderr=result.stderr)
@@ -191,7 +88,7 @@ def test_holders_of_one_program_are_told_apart_by_pod_or_host_and_address(networ
     assert table.count("kubectl") == 1
     assert all(len(line) <= 100 for line in table.splitlines() if command in line)
     assert command in table
-    assert f"pod payments/{pod}, container 3f9ba2af2190, connected from {pod_address})" in shown
+    assert f"pod payments/{pod}, container {container}, connected from {pod_address})" in shown
     assert command in shown
     found = {
         process["pid"]: (process["pod_name"], process["hostname"], process["addresses"])
