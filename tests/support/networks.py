@@ -73,11 +73,13 @@ class Networks:
     def inside(self, side):
         return (self._ip, "netns", "exec", self._name(side))
 
-    def start_etcd(self, side, address="0.0.0.0"):  # noqa: S104
+    def start_etcd(self, side, address="0.0.0.0", *, tls=None, data=None):  # noqa: S104
+        scheme = "https" if tls else "http"
         flags = [
-            f"--data-dir={self._directory / str(side)}",
-            f"--listen-client-urls=http://{address}:2379",
-            "--advertise-client-urls=http://127.0.0.1:2379",
+            f"--data-dir={data or self._directory / str(side)}",
+            f"--listen-client-urls={scheme}://{address}:2379",
+            f"--advertise-client-urls={scheme}://127.0.0.1:2379",
+            *(tls.flags if tls else ()),
         ]
         self._start(side, self._etcd_binary, *flags, port=2379)
 
@@ -88,7 +90,7 @@ class Networks:
         return start_holder(self._stack, endpoint, "leak", wrapper=self.inside(side))
 
     def start_container(self, side, hostname, *program):
-        """Run a client in new PID, mount and UTS namespaces. Return it, and the host's PID for it."""
+        """Run a client in new PID, mount and UTS namespaces. Return it and its PID on the host."""
         unshare = ("unshare", "--pid", "--mount", "--uts", "--kill-child")
         command = [*self.inside(side), *unshare, "sh", "-ec", CONTAINER, "sh", hostname, *program]
         process = self._stack.enter_context(LockClientProcess(command, read=json.loads))

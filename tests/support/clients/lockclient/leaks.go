@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"syscall"
 	"time"
 
@@ -27,6 +28,20 @@ func leak(ctx context.Context, opts options) {
 			<-ctx.Done()
 		}
 	})
+}
+
+// forget serves each request on a session of its own, and returns from it without Unlock or Close.
+func forget(ctx context.Context, opts options) {
+	// After a collection, chance decides whether a stray copy of the lease ID keeps the session from
+	// looking dropped, and so which steps lockdoctor prints.
+	debug.SetGCPercent(-1)
+	opts.each(func(i int) {
+		session := opts.session()
+		mutex := concurrency.NewMutex(session, opts.lockName(i))
+		fatal(mutex.Lock(ctx))
+		say("locked", mutex.Key(), session.Lease())
+	})
+	<-ctx.Done()
 }
 
 // relapse leaks, and begins anew whenever somebody has ended its session.

@@ -2,11 +2,14 @@
 //
 // It uses etcd's own concurrency package and prints one JSON line for each thing that happens.
 // The healthy ones (work, wait, elect, pool) close their sessions on SIGTERM; the leaking ones
-// (leak, requests, keepalive, nest) just exit, so that etcd has to wait for their leases to run out.
+// (leak, forget, requests, keepalive, nest) just exit, so that etcd has to wait for their leases to
+// run out.
 package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"fmt"
 	"os"
@@ -37,6 +40,7 @@ type options struct {
 // A command runs until ctx ends, which SIGTERM brings about.
 var commands = map[string]func(context.Context, options){
 	"leak":      leak,
+	"forget":    forget,
 	"relapse":   relapse,
 	"requests":  requests,
 	"keepalive": keepAlive,
@@ -50,7 +54,7 @@ var commands = map[string]func(context.Context, options){
 
 func main() {
 	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: lockclient leak|relapse|requests|keepalive|nest|work|wait|elect|pool|write FLAGS")
+		fmt.Fprintln(os.Stderr, "usage: lockclient leak|forget|relapse|requests|keepalive|nest|work|wait|elect|pool|write FLAGS")
 		os.Exit(2)
 	}
 	opts := parse(os.Args[1], os.Args[2:])
@@ -75,16 +79,26 @@ func parse(command string, args []string) options {
 	flags.BoolVar(&opts.sessionPerLock, "session-per-lock", false, "work, nest: a session for each lock; work closes it after it")
 	flags.BoolVar(&opts.onSignal, "on-signal", false, "nest: take the other lock only after SIGUSR1")
 	pprof := flags.String("pprof", "", "show goroutine profiles there, for example 127.0.0.1:0")
+	cacert := flags.String("cacert", "", "use TLS, and trust the CA in this file")
+	login := flags.String("user", "", "log in as NAME:PASSWORD")
 	_ = flags.Parse(args)
 	if *pprof != "" {
 		showGoroutines(*pprof)
 	}
-	opts.client = connect(strings.Split(*endpoints, ","))
+	opts.client = connect(strings.Split(*endpoints, ","), *cacert, *login)
 	return opts
 }
 
-func connect(endpoints []string) *clientv3.Client {
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: 5 * time.Second})
+func connect(endpoints []string, cacert, login string) *clientv3.Client {
+	config := clientv3.Config{Endpoints: endpoints, DialTimeout: 20 * time.Second}
+	config.Username, config.Password, _ = strings.Cut(login, ":")
+	if cacert != "" {
+		pem, err := os.ReadFile(cacert)
+		fatal(err)
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		config.TLS.RootCAs.AppendCertsFromPEM(pem)
+	}
+	client, err := clientv3.New(config)
 	fatal(err)
 	return client
 }
