@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import takewhile
 
 from lockdoctor.commands.manual.man_pages import ManPage
 
@@ -20,17 +21,13 @@ def markdown(pages: Iterable[ManPage]) -> str:
     program, *others = pages
     topics = [page for page in others if page.is_topic]
     commands = [page for page in others if not page.is_topic]
-    scan, *other_commands = commands
+    # No topic describes how to select keys, or the history to read. The first command does instead.
+    firsts = [page for page in commands if _name(page) in {"scan", "history runs"}]
     parts = [
         INTRO,
-        _table(
-            ("command", "does"),
-            ((f"[{_name(p)}](#{_name(p)})", p.summary) for p in commands if not p.words[1:]),
-        ),
+        f"Commands: {', '.join(_link(page) for page in commands if not page.words[1:])}.\n",
         *_options(program, ()),
-        *_section(scan, topics),
-        # No topic describes the options that select keys, so the other commands link to `scan`.
-        *(part for page in other_commands for part in _section(page, [*topics, scan])),
+        *(part for page in commands for part in _section(page, [*topics, *firsts])),
         "## Options of several commands\n",
         *(part for page in topics for part in _section(page, ())),
     ]
@@ -54,19 +51,22 @@ def _section(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
 
 def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
     """Yield a table per option group, then one line that links the options described elsewhere."""
-    links = []
+    links: dict[str, list[str]] = {}
     for heading, records in page.options.items():
-        topic = next((t for t in topics if heading in t.options), None)
-        described = topic.options[heading] if topic else ()
-        if own := [record for record in records if record not in described]:
+        own = records
+        for topic in takewhile(lambda topic: topic is not page, topics):
+            described = topic.options.get(heading, ())
+            if shared := [record for record in own if record in described]:
+                names = ", ".join(f"`{_flag(flags)}`" for flags, _ in shared)
+                which = "all" if topic.is_topic and records == described else names
+                links.setdefault(_link(topic), []).append(which)
+                own = [record for record in own if record not in shared]
+        if own:
             rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in own)
             yield _table((heading, "meaning"), rows)
-        if topic and (shared := [record for record in records if record in described]):
-            names = ", ".join(f"`{_flag(flags)}`" for flags, _ in shared)
-            which = "all" if topic.is_topic and records == described else names
-            links.append(f"{which} of [{_name(topic)}](#{_name(topic)})")
     if links:
-        yield f"Shared options: {'; '.join(links)}.\n"
+        parts = (f"{', '.join(names)} of {link}" for link, names in links.items())
+        yield f"Shared options: {'; '.join(parts)}.\n"
 
 
 def _table(heads: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
@@ -76,6 +76,10 @@ def _table(heads: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
 
 def _name(page: ManPage) -> str:
     return " ".join(page.words)
+
+
+def _link(page: ManPage) -> str:
+    return f"[{_name(page)}](#{'-'.join(page.words)})"
 
 
 def _flag(flags: str) -> str:
