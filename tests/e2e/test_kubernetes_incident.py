@@ -214,7 +214,7 @@ def assert_steps_stay_with(leaks, transcript):
     """Assert that no output asks for more access, or names more than the leaks' directory."""
     leases = {pod.process.wait_for("locked")[0]["lease"].lstrip("0") for pod in leaks}
     for run in transcript:
-        assert not re.search(r"grant-permission|--all-keys|root role", run.stdout)
+        assert not re.search(r"\bgrant\b|--all-keys|root\s+role", run.stdout)
         for step in list_steps(run.stdout):
             targets = list_targets(step)
             assert targets, f"this covers the config's prefix: {step}"

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 from lockdoctor.core.inference.watch_events import KeyPut
@@ -20,6 +21,7 @@ from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.guarded_member import ROOT_ONLY_METHODS, guarded_member
+from tests.support.etcd.mock_member import MockMember, serving
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
 
@@ -169,6 +171,27 @@ def test_prefix_role_can_read_its_keys_and_leases(
                 assert "list the leases" in str(error)  # noqa: PT017  # denied or not, by version
 
     run(scenario())
+
+
+class MemberWithoutLeaseList(MockMember):
+    """Denies the list of leases, as newer releases do if the role cannot read every leased key."""
+
+    async def reply(self, method: str, request: bytes, context: Any) -> Any:
+        """Answer every other call."""
+        if method == "LeaseLeases":
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+        return await super().reply(method, request, context)
+
+
+def test_denied_lease_list_suggests_no_grant() -> None:
+    async def scenario() -> None:
+        async with serving(MemberWithoutLeaseList()) as address, connected(address) as cluster:
+            await cluster.leases()
+
+    with pytest.raises(AccessDeniedError, match="list the leases") as denied:
+        run(scenario())
+
+    assert "grant" not in str(denied.value)
 
 
 def test_denied_read_names_the_user_prefix_and_grant_command(auth_server: EtcdServer) -> None:
