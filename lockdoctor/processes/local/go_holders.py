@@ -7,7 +7,7 @@ Only function names, files, lines and times leave this module.
 import re
 import time
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.holder_state import (
@@ -94,23 +94,28 @@ class HolderFinder:
             for target in worker.targets & earlier.targets if earlier else ():
                 self._by_target[target].append(worker)
 
-    def describe(self, mutex: HeldMutex, *, is_shared: bool) -> HolderState | None:
+    def describe(
+        self, mutex: HeldMutex, *, is_shared: bool, watchers: Container[int]
+    ) -> HolderState | None:
         """
         Return what the goroutines that have a mutex are doing; None if none is known to have it.
 
         Args:
             is_shared: Whether its session serves other work, so that having it says nothing.
+            watchers: The addresses of the goroutines that wait for its Session.Done.
         """
         targets: Sequence[Target] = [mutex.key] if is_shared else [mutex.key, mutex.lease_id]
         workers = [worker for target in targets for worker in self._by_target.get(target, ())]
-        if not workers:
-            return None
         for worker in workers:
             for seen in (worker, self._first.by_id[worker.goroutine.id]):
                 if seen.is_in_lock:
                     return HolderState(fact=HolderFact.WAITS_FOR_LOCK, stack=seen.stack)
         if running := next(filter(self._has_run, workers), None):
             return HolderState(fact=HolderFact.RAN, stack=running.stack)
+        # A lock helper's goroutine waits for the session to end, while its caller does the work.
+        workers = [worker for worker in workers if worker.goroutine.address not in watchers]
+        if not workers:
+            return None
         stack, waited_s = workers[0].stack, min(map(self._measure_wait_s, workers))
         if waited_s < MIN_SHOWN_WAIT_S:
             # A follow-up command looks too briefly to see a job run.

@@ -101,9 +101,11 @@ class GoReader:
                 sessions.goroutines[mutex.lease_id].parent_id == _MAIN_GOROUTINE
             )
             finder = both if mutex.key in first.keys else only_last
-            if state := finder.describe(mutex, is_shared=is_lasting or mutex.is_session_reused):
+            is_shared = is_lasting or mutex.is_session_reused
+            watchers = sessions.list_watchers(mutex.lease_id)
+            if state := finder.describe(mutex, is_shared=is_shared, watchers=watchers):
                 yield mutex.key, state
-            elif is_lasting and mutex.is_session_reused:
+            elif (is_lasting and mutex.is_session_reused) or sessions.may_have_lost(mutex.lease_id):
                 unclaimed.append(mutex.key)
         for key in find_keys_without_text(process, unclaimed) if unclaimed else ():
             yield key, HolderState(fact=HolderFact.MUTEX_DROPPED)

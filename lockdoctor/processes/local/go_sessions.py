@@ -10,19 +10,20 @@ session is dropped if:
 2. After that, all writable memory has no Session with the lease's ID, except in freed slots.
 3. Nor is the ID in a global variable, in an object that survived the last collection, or in one of
    the program's frames. Newer objects do not count, since every keepalive's reply has the ID.
-4. After that, the same goroutine still runs. It would have ended with Close or Orphan.
+4. No goroutine waits for the channel of Session.Done, as a watchdog does that exits when it closes.
+5. After that, NewSession's goroutine still runs. It would have ended with Close or Orphan.
 
 Only lease IDs and their states leave this module.
 """
 
 import struct
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain
 
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import SlotState
+from lockdoctor.processes.local.go_heap import ARENA_BYTES, SlotState
 from lockdoctor.processes.local.go_memory import MapEntry, count_readers
 from lockdoctor.processes.local.go_process import GoProcess, Goroutine, Stack
 from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
@@ -35,6 +36,12 @@ _ID_OFFSET = 16
 """The offset of Session.id. The word before it points to the session's options."""
 
 _OPTIONS = struct.Struct("<qq")
+
+_TINY_BLOCK_BYTES = 16
+"""Go packs small objects without pointers into a block, which survives if any of them does."""
+
+_MAX_WATCHERS = 1000
+"""The most goroutines to list in a channel's queue, which can change while it is read."""
 
 _SEARCH_COUNT = 2
 """
@@ -56,6 +63,7 @@ class SessionReader:
         """NewSession's goroutine for each lease that has one."""
         self.states: dict[LeaseId, SessionState] = {}
         """What is known so far. It stays true if `read_states` fails."""
+        self._outside_tiny_blocks: set[LeaseId] = set()
 
     def read_states(self) -> None:
         """
@@ -81,9 +89,36 @@ class SessionReader:
                 raise ProcessReadError(SWAPPED)
         self._heap.refresh()
         for lease in missing:
-            goroutine = self._find_goroutine(lease)
-            if goroutine and goroutine.id == self.goroutines[lease].id:
+            if self.list_watchers(lease):
+                self.states[lease] = SessionState.ID_KEPT
+            elif (now := self._find_goroutine(lease)) and now.id == self.goroutines[lease].id:
                 self.states[lease] = SessionState.DROPPED
+
+    def may_have_lost(self, lease: LeaseId) -> bool:
+        """
+        Return whether a Session was collected, and the only copy of its ID may be garbage.
+
+        The client puts the ID into tiny blocks, where a lasting neighbor can keep it forever. But a
+        standby's variable can be in one too, so the session does not count as dropped.
+        """
+        return self.states.get(lease) is SessionState.ID_KEPT and not (
+            lease in self._outside_tiny_blocks or self.list_watchers(lease)
+        )
+
+    def list_watchers(self, lease: LeaseId) -> set[int]:
+        """Return the addresses of the goroutines that wait for a lease's Session.Done."""
+        process, watchers = self._process, set[int]()
+        # NewSession's goroutine has the channel in its frame, to close it.
+        stack = process.read_stack(self.goroutines[lease])
+        words = set(memoryview(stack.data).cast("Q")) if stack else ()
+        for done in filter(self._is_done_channel, words):
+            waiter = self._memory.read_word(done + process.program.channel_receivers)
+            for _ in range(_MAX_WATCHERS):
+                if not waiter:
+                    break
+                goroutine, waiter = self._memory.read_words(waiter, 2 * WORD_BYTES)  # sudog.g, next
+                watchers.add(goroutine)
+        return watchers
 
     def _find_goroutine(self, lease: LeaseId) -> Goroutine | None:
         """Return NewSession's goroutine, if it alone reads the lease's replies."""
@@ -121,6 +156,9 @@ class SessionReader:
                 if state := self._judge_session(at - _ID_OFFSET, lease):
                     yield lease, state
                 if self._may_be_in_use(at):
+                    slot = self._heap.read_slot(at)
+                    if slot.has_pointers or slot.size_bytes != _TINY_BLOCK_BYTES:
+                        self._outside_tiny_blocks.add(lease)
                     yield lease, SessionState.ID_KEPT
 
     def _may_be_in_use(self, address: int) -> bool:
@@ -131,14 +169,29 @@ class SessionReader:
         if slot.state is SlotState.OUTSIDE:
             return any(address in section for section in self._process.globals)
         if slot.state in (SlotState.SURVIVOR, SlotState.UNSWEPT):
-            return not self._process.is_processor(slot)
+            return not (self._process.is_processor(slot) or self._is_in_new_reply(address))
         return slot.state is SlotState.UNKNOWN
+
+    def _is_in_new_reply(self, address: int) -> bool:
+        """
+        Return whether an ID is in a reply that etcd sent after the last collection.
+
+        gRPC allocates a reply before it waits for one, so the next reply after each collection
+        lands in a survivor. Its header is new, unlike that of a grant which the program has kept.
+        """
+        header = self._heap.read_slot(self._memory.read_word(address - WORD_BYTES))
+        if header.state is not SlotState.NEW:
+            return False
+        # Since client 3.7, a message starts with a pointer of protobuf's.
+        words = self._memory.read_words(header.start, min(header.size_bytes, 5 * WORD_BYTES))
+        return _is_header(words[:4]) or _is_header(words[1:])
 
     def _search_stacks(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
         for goroutine in self._process.list_goroutines():
             if stack := self._process.read_stack(goroutine):
                 for offset, word in finder.find(stack.data):
                     if _is_in_own_frame(stack, stack.start + offset):
+                        self._outside_tiny_blocks.add(LeaseId(word))
                         yield LeaseId(word), SessionState.ID_KEPT
 
     def _judge_session(self, address: int, lease: int) -> SessionState | None:
@@ -165,13 +218,19 @@ class SessionReader:
     def _is_done_channel(self, address: int) -> bool:
         """Return whether this is a `chan struct{}`, whose `buf` points to itself (makechan)."""
         buffer_field = address + 2 * WORD_BYTES
-        return bool(address) and self._memory.read_word(buffer_field) == buffer_field
+        return address > ARENA_BYTES and self._memory.read_word(buffer_field) == buffer_field
 
 
 def are_options(process: GoProcess, address: int, lease: int) -> bool:
     """Return whether these can be a session's options. Only WithLease sets their lease."""
     ttl, own_lease = _OPTIONS.unpack(process.memory.read(address, _OPTIONS.size))
     return bool(ttl and own_lease in (0, lease))
+
+
+def _is_header(words: Sequence[int]) -> bool:
+    """Return whether these are two hashes, the cluster and member IDs, a revision and a term."""
+    is_larger_than_pointer = [word >= 1 << 48 for word in words]
+    return all(words) and is_larger_than_pointer == [True, True, False, False]
 
 
 def _is_in_own_frame(stack: Stack, address: int) -> bool:

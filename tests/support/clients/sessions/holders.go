@@ -271,6 +271,17 @@ var holders = map[label]func(l label, ready func()){
 		retain(clientv3.WithLease(l.open().Lease()))
 		ready()
 	},
+	{"id-in-grant", onlyID}: func(l label, ready func()) {
+		grant := must(client.Grant(ctx, 60))
+		l.open(concurrency.WithLease(grant.ID))
+		retain(grant)
+		ready()
+	},
+	{"watchdog", onlyID}: func(l label, ready func()) {
+		done := l.open().Done()
+		go func() { <-done; panic("the session has ended") }()
+		ready()
+	},
 	{"id-in-reallocated-struct", onlyID}: func(l label, ready func()) {
 		state := &struct{ lease clientv3.LeaseID }{l.open().Lease()}
 		ready()

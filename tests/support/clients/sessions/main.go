@@ -7,6 +7,7 @@
 //	uncollected  never collects garbage
 //	calm         collects garbage before it is ready
 //	storm        collects garbage all the time, and reuses the freed memory
+//	lone         is calm, with one dropped session that gets a keepalive every second
 //	large        is calm, with a heap of 1 GB and 5,000 more dropped sessions
 //
 // The modes in scenes.go run other programs instead.
@@ -34,7 +35,7 @@ const (
 	copied    = "copied"     // the program has only a copy of the struct
 	shortLife = "short-life" // the program has it until it closes it, which it soon does
 	noSession = "no-session" // the lease never had one
-	onlyID    = "only-id"    // it is garbage, but the program has the lease's ID
+	onlyID    = "only-id"    // it is garbage, but the program has the lease's ID, or waits for its end
 	dropped   = "dropped"    // it is garbage, and so is the ID
 )
 
@@ -112,6 +113,12 @@ func main() {
 		scene()
 		emit(map[string]string{"event": "ready", "pid": fmt.Sprint(os.Getpid())})
 		collectRegularly()
+	}
+	if mode == "lone" {
+		holders = map[label]func(label, func()){{"leaked-lock", dropped}: func(l label, ready func()) {
+			l.lock(l.open(concurrency.WithTTL(3)))
+			ready()
+		}}
 	}
 	var started sync.WaitGroup
 	for l, hold := range holders {

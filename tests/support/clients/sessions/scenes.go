@@ -159,6 +159,34 @@ func waitFor(child func()) {
 	<-done
 }
 
+// guard acquires a lock, and leaves it to a goroutine that only waits to release it.
+func guard(name string) (release func()) {
+	held, release := context.WithCancel(ctx)
+	session := newSession()
+	mutex := acquire(session, name)
+	go func() {
+		defer session.Close()
+		defer mutex.Unlock(ctx)
+		select {
+		case <-held.Done():
+		case <-session.Done():
+		}
+	}()
+	return release
+}
+
+// tickUntilLost works for as long as the session lasts.
+func tickUntilLost(session *concurrency.Session, name string) {
+	defer acquire(session, name).Unlock(ctx)
+	for {
+		select {
+		case <-session.Done():
+			return
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
 type registry struct {
 	held map[string]*concurrency.Mutex
 	hits int
@@ -184,6 +212,11 @@ var activities = map[string]func(name string){
 		retain(mutex)
 		keepWorking()
 	},
+	"leak-with-stray-id": func(name string) {
+		session := newSession()
+		acquire(session, name)
+		retain(session.Lease()) // in a tiny block, like a copy that a neighbor keeps
+	},
 	"leak-in-servers-map": func(name string) {
 		server := &registry{held: map[string]*concurrency.Mutex{name: acquire(shared, name)}}
 		retain(server)
@@ -201,6 +234,14 @@ var activities = map[string]func(name string){
 	"job-until-close":    func(name string) { s := newSession(); defer s.Close(); acquire(s, name); keepWorking() },
 	"job-with-saved-key": func(name string) { defer client.Delete(ctx, acquire(shared, name).Key()); keepWorking() },
 	"job-with-timer":     func(name string) { m := acquire(shared, name); time.AfterFunc(time.Hour, func() { m.Unlock(ctx) }) },
+	"job-with-saved-id": func(name string) {
+		s := newSession()
+		defer client.Revoke(ctx, s.Lease())
+		acquire(s, name)
+		keepWorking()
+	},
+	"job-with-guard": func(name string) { defer guard(name)(); keepWorking() },
+	"job-until-lost": func(name string) { tickUntilLost(newSession(), name) },
 	"job-in-system-call": func(name string) {
 		underSharedSession(name, func() { syscall.Nanosleep(&syscall.Timespec{Sec: 3600}, nil); hang() })
 	},

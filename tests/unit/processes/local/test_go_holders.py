@@ -38,7 +38,7 @@ def describe(first, last=None, *, apart_s=40, mutex=MUTEX, is_shared=False, shar
         return Workers(at, at, frozenset({KEY}), by_id, shares_clock)
 
     finder = HolderFinder(read(first, NOW - apart_s), read(last or first, NOW))
-    return finder.describe(mutex, is_shared=is_shared)
+    return finder.describe(mutex, is_shared=is_shared, watchers=())
 
 
 @pytest.mark.parametrize(

@@ -241,6 +241,43 @@ def test_id_counts_in_an_object_that_may_have_survived_a_collection(slot, state,
     assert process.read_state() is state
 
 
+HEADER = (0xCDF8_1819_4E3A_8C32, 0x8E9E_05C5_2164_694D, 7, 2)
+"""A cluster ID, a member ID, a revision and a raft term."""
+
+
+@pytest.mark.parametrize(
+    ("slot", "words", "state"),
+    [
+        (NEW, HEADER, DROPPED),
+        (NEW, (0x90_0000, *HEADER), DROPPED),
+        (SURVIVOR, HEADER, ID_KEPT),
+        (UNSWEPT, HEADER, ID_KEPT),
+        (NEW, (0xC0_0000_1000, 0xC0_0000_2000, 7, 2), ID_KEPT),
+        (NEW, (*HEADER[:2], 0, 0), ID_KEPT),
+    ],
+    ids=["reply", "reply in 3.7", "kept grant", "recent grant", "job", "UUID"],
+)
+def test_id_in_a_survivor_does_not_count_after_a_pointer_to_a_new_header(slot, words, state):
+    process = Process()
+    header = process.allocate(64, slot)
+    process.put(header, *words)
+    process.put(process.allocate(64), header, LEASE, 60)
+
+    assert process.read_state() is state
+
+
+@pytest.mark.parametrize(("is_awaited", "state"), [(True, ID_KEPT), (False, DROPPED)])
+def test_session_is_not_dropped_while_a_goroutine_waits_for_its_end(is_awaited, state):
+    process = Process()
+    done, waiter = map(process.allocate, (112, 112))
+    process.put(done + 16, done + 16)
+    process.put(process.keep_alive.goroutine.frames[-1], done)
+    process.put(waiter, process.add_goroutine("runtime.gopark", "main.watchdog").address)
+    process.put(done + process.program.channel_receivers, waiter if is_awaited else 0)
+
+    assert process.read_state() is state
+
+
 def test_id_counts_after_the_clients_own_copy_in_the_same_chunk():
     process = Process()
     process.put(process.keep_alive.entry + 64, LEASE)
