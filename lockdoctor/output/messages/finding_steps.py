@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from lockdoctor.core.evidence.code import StillRunning
-from lockdoctor.core.evidence.holds import FreedBefore
+from lockdoctor.core.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.core.formatting import format_future_time
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.hand_made import has_leader_word
@@ -191,12 +191,17 @@ def _name_in_revoke(lock: LockReport, report: Report, verdict: Verdict | None = 
 
 def is_offered(lock: LockReport, report: Report) -> bool:
     """Return whether a `revoke` of the lock's prefix would ask about it, and is good advice."""
-    is_poor_advice = lock.is_presumed_leader or commands.is_rewritten_often(lock)
+    # In a queue that moves only by expiry, the next holder would block it just the same.
+    is_futile = isinstance(lock.verdict.reason, MovesByExpiry) or commands.is_rewritten_often(lock)
     # A long TTL alone is no reason to free a lock.
     is_stuck = lock.is_not_kept_alive or any(
         verdict.kind in STUCK_VERDICTS for verdict in lock.verdicts
     )
-    return is_stuck and not is_poor_advice and is_asked_by_prefix(lock, report.notes)
+    return (
+        is_stuck
+        and not (is_futile or lock.is_presumed_leader)
+        and is_asked_by_prefix(lock, report.notes)
+    )
 
 
 def ask_about_each(

@@ -14,6 +14,7 @@ from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.output.messages.finding_steps import finding_steps
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.situations import Situation, classify_finding
 from tests.support.factories.offers import (
     NOT_RENEWED,
@@ -220,6 +221,16 @@ def test_hold_that_has_not_leaked_is_offered_only_if_its_holder_seems_gone(hold,
 )
 def test_expiring_lock_among_others_is_offered_only_if_it_blocks_or_is_dead(hold, is_offered):
     assert offered(hold, a_healthy_lock()) == ["/l/a"] * is_offered
+
+
+@pytest.mark.parametrize("moves_by_expiry", [True, False])
+def test_queue_of_dead_holders_is_not_offered_beside_a_session_leak(moves_by_expiry):
+    hold = a_stopped_hold("a", BLOCKED, waiters=1)
+    hold = with_verdict(hold, reason=MovesByExpiry(3, 45.0)) if moves_by_expiry else hold
+
+    steps = next_steps(a_report(hold, session_verdicts=(leaked_sessions(),)))
+
+    assert ("Free what is stuck" in [step.label for step in steps]) != moves_by_expiry
 
 
 def test_expiring_lock_is_not_offered_beside_a_finding_on_other_keys():
