@@ -107,12 +107,18 @@ class SessionReader:
 
     def list_watchers(self, lease: LeaseId) -> set[int]:
         """Return the addresses of the goroutines that wait for a lease's Session.Done."""
-        process, watchers = self._process, set[int]()
-        # NewSession's goroutine has the channel in its frame, to close it.
-        stack = process.read_stack(self.goroutines[lease])
-        words = set(memoryview(stack.data).cast("Q")) if stack else ()
+        program, watchers = self._process.program, set[int]()
+        stack = self._process.read_stack(self.goroutines[lease])
+        if not (stack and stack.frames):
+            return watchers
+        # NewSession's goroutine has the channel in a deferred call, to close it. Only its pointer
+        # map counts, because unused slots have the channels of the stack's previous owner.
+        _, return_address, sp = stack.frames[-1]
+        slots, objects = program.find_pointers(return_address)
+        offsets = {*slots, *(offset for part in objects for offset in part[::WORD_BYTES])}
+        words = (self._memory.read_word(sp + offset) for offset in offsets)
         for done in filter(self._is_done_channel, words):
-            waiter = self._memory.read_word(done + process.program.channel_receivers)
+            waiter = self._memory.read_word(done + program.channel_receivers)
             for _ in range(_MAX_WATCHERS):
                 if not waiter:
                     break

@@ -266,12 +266,16 @@ def test_id_in_a_survivor_does_not_count_after_a_pointer_to_a_new_header(slot, w
     assert process.read_state() is state
 
 
-@pytest.mark.parametrize(("is_awaited", "state"), [(True, ID_KEPT), (False, DROPPED)])
-def test_session_is_not_dropped_while_a_goroutine_waits_for_its_end(is_awaited, state):
+@pytest.mark.parametrize(
+    ("slot", "is_awaited", "state"),
+    [(0, True, ID_KEPT), (0, False, DROPPED), (8, True, DROPPED)],
+    ids=["watchdog", "no watchdog", "another channel in a dead slot"],
+)
+def test_session_is_not_dropped_while_a_goroutine_waits_for_its_end(slot, is_awaited, state):
     process = Process()
     done, waiter = map(process.allocate, (112, 112))
     process.put(done + 16, done + 16)
-    process.put(process.keep_alive.goroutine.frames[-1], done)
+    process.put(process.keep_alive.goroutine.frames[-1] + slot, done)
     process.put(waiter, process.add_goroutine("runtime.gopark", "main.watchdog").address)
     process.put(done + process.program.channel_receivers, waiter if is_awaited else 0)
 
