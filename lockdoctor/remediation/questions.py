@@ -178,7 +178,9 @@ class Dialog:
         if not any(target.approved_holds for target in targets):
             yield from self._say(heading, *effects)
             if first.is_dropped:
-                yield _wrap("A worker that has its ID only as text looks the same, and would fail.")
+                yield _wrap(
+                    "A healthy worker that stores such an ID only as a string would lose its lease."
+                )
                 yield from list_logs(first)
             return
         yield _wrap(heading)

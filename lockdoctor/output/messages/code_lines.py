@@ -100,7 +100,9 @@ def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
         # "A hang keeps the lock" would be false.
         listed = listed.with_places(replace(place, is_deferred=False) for place in listed.places)
     is_in_cycle = finding.lock is not None and finding.lock.cycle is not None
-    restart = _describe_restart(finding, report) if listed.fix and not is_in_cycle else ""
+    # A goroutine that still has the lock has not returned early, so the fix is not for this hold.
+    may_have_leaked = not (is_in_cycle or (state and state.stack))
+    restart = _describe_restart(finding, report) if listed.fix and may_have_leaked else ""
     waits = list_lock_waits(finding.lock, listed.places, report) if finding.lock else []
     if state and state.stack:  # it is the holder's own, whereas a dump's may be any goroutine's
         listed, waits = replace(listed, stacks=()), []

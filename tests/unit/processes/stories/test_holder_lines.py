@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, CreatorState, StillRunning
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
-from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies, SessionState
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SeenReplies, SessionState
 from lockdoctor.core.evidence.processes import (
     KeptAliveBy,
     KeptAliveFrom,
@@ -272,6 +273,17 @@ def test_fix_for_a_session_leak_asks_for_a_restart_only_if_no_step_ends_it(kept,
 
     assert ("restart" in dict(lines(report))["Fix"]) is needs_restart
     assert any("--sessions" in step.command for step in next_steps(report)) is not needs_restart
+
+
+@pytest.mark.parametrize("has_stack", [True, False])
+def test_fix_does_not_suggest_revoke_while_a_goroutine_has_the_lock(has_stack):
+    report = with_local(process(1, HELD), report=with_code_lists(with_evidence(leaking_code())))
+    state = HolderState(fact=HolderFact.RAN, stack=(Frame("main.merge", "orders.go:81"),))
+    lock = replace(report.lock_groups[0], holder_state=state if has_stack else None)
+
+    fix = dict(lines(replace(report, lock_groups=(lock,))))["Fix"]
+
+    assert ("revoke" in fix) is not has_stack
 
 
 def test_an_address_is_never_the_program_to_restart():
