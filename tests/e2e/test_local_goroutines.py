@@ -103,7 +103,6 @@ ACTIVITIES = {
     "leak-shared": MUTEX_DROPPED,
     "leak-shared-moved-on": MUTEX_DROPPED,
     "leak-in-dead-slot": None,
-    "leak-with-stray-id": MUTEX_DROPPED,
     "leak-in-servers-map": None,
     "hang-own": WAITING,
     "hang-shared": WAITING,

@@ -10,7 +10,6 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from lockdoctor.core.evidence.holder_state import HeldMutex
 from lockdoctor.core.evidence.process_data import SessionState
 from tests.support.etcd.servers import EtcdServer
 from tests.support.processes.go_reader import NEEDS_GO_ON_AMD64, run_program
@@ -68,16 +67,11 @@ def test_after_a_collection_leaks_are_dropped_and_leases_with_an_id_are_not(star
     assert ID_KEPT in {state for _, truth, state in states if truth == "only-id"}
 
 
-def test_only_lock_of_a_client_is_a_probable_leak_after_its_next_keepalive(start):
+def test_only_session_of_a_client_is_dropped_after_its_next_keepalive(start):
     program = start("lone")
-    (lease,) = program.list_leases()
-    key = b"/sessions/leaked-lock/%x" % lease
     time.sleep(2)  # the time is the condition: a keepalive's reply arrives after the collection
 
-    found = program.read([lease], [HeldMutex(key, lease)])
-
-    # A neighbor in a tiny block can keep a copy of the ID. Then only the Mutex is dropped.
-    assert found.local[0].get_session_state(lease) is DROPPED or found.holders[key].is_probable_leak
+    assert [state for _, _, state in read_states(program)[1]] == [DROPPED]
 
 
 def test_under_constant_collection_dropped_sessions_are_found_and_no_live_one(start):

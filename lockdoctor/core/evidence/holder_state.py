@@ -34,7 +34,7 @@ class HolderFact(StrEnum):
     SESSION_DROPPED = "session-dropped"
     """See SessionState.DROPPED."""
     MUTEX_DROPPED = "mutex-dropped"
-    """No object has the key's text, and the session serves other locks or may be lost too."""
+    """No object has the key's text, while the session goes on serving other locks."""
     WAITS_FOR_LOCK = "waits-for-lock"
     """A goroutine that has the lock is in Mutex.Lock."""
     RAN = "ran"

@@ -97,7 +97,7 @@ class SpareCause(enum.Enum):
     """Why --sessions leaves a keyless lease of a selected process. The value is a clause."""
 
     IN_USE = "had a key just now"
-    KEPT = "the program still has, as a pool would"
+    KEPT = "the program may still have, as a pool would"
     TOO_NEW = "Go's collector has not examined yet"
     NOT_DROPPED = "may have no Session"
     UNWATCHED = "may have had a key while the watch missed writes"

@@ -70,7 +70,7 @@ def advise_on_sessions(leak: Verdict, report: Report) -> str:
     kept_count = sum(state in STILL_IN_PROGRAM for state in states)
     if kept_count >= MIN_KEYLESS_LEASES or 0 < kept_count == len(states):
         return (
-            "The program still has them, as a pool would. If they have leaked, restart it,"
+            "The program may still have them, as a pool would. If they have leaked, restart it,"
             f" {RESTART_COST}, or set max_idle_session so that `revoke --sessions` ends them."
         )
     if SessionState.TOO_NEW in states:

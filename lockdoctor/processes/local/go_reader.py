@@ -105,7 +105,7 @@ class GoReader:
             watchers = sessions.list_watchers(mutex.lease_id)
             if state := finder.describe(mutex, is_shared=is_shared, watchers=watchers):
                 yield mutex.key, state
-            elif (is_lasting and mutex.is_session_reused) or sessions.may_have_lost(mutex.lease_id):
+            elif is_lasting and mutex.is_session_reused:
                 unclaimed.append(mutex.key)
         for key in find_keys_without_text(process, unclaimed) if unclaimed else ():
             yield key, HolderState(fact=HolderFact.MUTEX_DROPPED)

@@ -10,20 +10,24 @@ session is dropped if:
 2. After that, all writable memory has no Session with the lease's ID, except in freed slots.
 3. Nor is the ID in a global variable, in an object that survived the last collection, or in one of
    the program's frames. Newer objects do not count, since every keepalive's reply has the ID.
-4. No goroutine waits for the channel of Session.Done, as a watchdog does that exits when it closes.
+4. Nor does the program point to the channel of Session.Done, as a watchdog does.
 5. After that, NewSession's goroutine still runs. It would have ended with Close or Orphan.
+
+Two kinds of survivors often have the ID only as garbage: see `_is_new_reply` and `_note_block`.
 
 Only lease IDs and their states leave this module.
 """
 
+import re
 import struct
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
 
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import ARENA_BYTES, SlotState
+from lockdoctor.processes.local.go_heap import ARENA_BYTES, Slot, SlotState
 from lockdoctor.processes.local.go_memory import MapEntry, count_readers
 from lockdoctor.processes.local.go_process import GoProcess, Goroutine, Stack
 from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
@@ -39,6 +43,11 @@ _OPTIONS = struct.Struct("<qq")
 
 _TINY_BLOCK_BYTES = 16
 """Go packs small objects without pointers into a block, which survives if any of them does."""
+
+_TEXT = re.compile(rb"[ -~][ -~\0]*")
+
+_REPLY_BYTES = 64
+"""The slot of a LeaseKeepAliveResponse: its header, ID and TTL, and protobuf's unused fields."""
 
 _MAX_WATCHERS = 1000
 """The most goroutines to list in a channel's queue, which can change while it is read."""
@@ -63,7 +72,9 @@ class SessionReader:
         """NewSession's goroutine for each lease that has one."""
         self.states: dict[LeaseId, SessionState] = {}
         """What is known so far. It stays true if `read_states` fails."""
-        self._outside_tiny_blocks: set[LeaseId] = set()
+        self._blocks: dict[LeaseId, set[int]] = defaultdict(set)
+        """Where a pointer would lead to a copy of each ID in a tiny block or a new object."""
+        self._in_tiny_survivor: set[LeaseId] = set()
 
     def read_states(self) -> None:
         """
@@ -82,48 +93,66 @@ class SessionReader:
             if not missing:
                 return
             finder = WordFinder(missing)
-            for lease, state in chain(self._search_memory(finder), self._search_stacks(finder)):
+            on_stacks = (
+                (LeaseId(id_), SessionState.ID_KEPT) for id_ in self._search_stacks(finder)
+            )
+            for lease, state in chain(self._search_memory(finder), on_stacks):
                 missing.discard(lease)
                 self.states[lease] = SessionState.combine([state, self.states.get(lease, state)])
             if missing and self._memory.skipped:
                 raise ProcessReadError(SWAPPED)
+        unreferenced = self._rule_out_pointers(missing)
         self._heap.refresh()
-        for lease in missing:
-            if self.list_watchers(lease):
-                self.states[lease] = SessionState.ID_KEPT
-            elif (now := self._find_goroutine(lease)) and now.id == self.goroutines[lease].id:
+        for lease in unreferenced:
+            goroutine = self._find_goroutine(lease)
+            if goroutine and goroutine.id == self.goroutines[lease].id:
                 self.states[lease] = SessionState.DROPPED
 
-    def may_have_lost(self, lease: LeaseId) -> bool:
-        """
-        Return whether a Session was collected, and the only copy of its ID may be garbage.
+    def _rule_out_pointers(self, leases: Collection[LeaseId]) -> set[LeaseId]:
+        """Return the leases to whose Done channel, and to whose ID's blocks, nothing points."""
+        owners: dict[int, list[LeaseId]] = defaultdict(list)
+        for lease in leases:
+            if done := self._find_done(lease):
+                blocks = self._blocks[lease] if lease in self._in_tiny_survivor else ()
+                for address in (done, *blocks):
+                    owners[address].append(lease)
+        unreferenced = {*own for own in owners.values()}
+        finder = WordFinder(owners, are_pointers=True)
+        for _ in range(_SEARCH_COUNT if owners else 0):
+            generation = self._heap.read_generation()
+            in_memory = (word for at, word in self._find_words(finder) if self._is_pointer(at))
+            for pointer in chain(in_memory, self._search_stacks(finder)):
+                unreferenced.difference_update(owners[pointer])
+                self.states.update(dict.fromkeys(owners[pointer], SessionState.ID_KEPT))
+            if unreferenced and self._memory.skipped:
+                raise ProcessReadError(SWAPPED)
+            # A pointer that moves in the heap leaves its old copy until a collection.
+            if generation == self._heap.read_generation():
+                break
+        return unreferenced
 
-        The client puts the ID into tiny blocks, where a lasting neighbor can keep it forever. But a
-        standby's variable can be in one too, so the session does not count as dropped.
-        """
-        return self.states.get(lease) is SessionState.ID_KEPT and not (
-            lease in self._outside_tiny_blocks or self.list_watchers(lease)
-        )
-
-    def list_watchers(self, lease: LeaseId) -> set[int]:
-        """Return the addresses of the goroutines that wait for a lease's Session.Done."""
-        program, watchers = self._process.program, set[int]()
+    def _find_done(self, lease: LeaseId) -> int | None:
+        """Return the channel of a lease's Session.Done; None if its goroutine is not at rest."""
         stack = self._process.read_stack(self.goroutines[lease])
         if not (stack and stack.frames):
-            return watchers
+            return None
         # NewSession's goroutine has the channel in a deferred call, to close it. Only its pointer
         # map counts, because unused slots have the channels of the stack's previous owner.
         _, return_address, sp = stack.frames[-1]
-        slots, objects = program.find_pointers(return_address)
-        offsets = {*slots, *(offset for part in objects for offset in part[::WORD_BYTES])}
+        slots, objects = self._process.program.find_pointers(return_address)
+        offsets = (*slots, *(offset for part in objects for offset in part[::WORD_BYTES]))
         words = (self._memory.read_word(sp + offset) for offset in offsets)
-        for done in filter(self._is_done_channel, words):
-            waiter = self._memory.read_word(done + program.channel_receivers)
-            for _ in range(_MAX_WATCHERS):
-                if not waiter:
-                    break
-                goroutine, waiter = self._memory.read_words(waiter, 2 * WORD_BYTES)  # sudog.g, next
-                watchers.add(goroutine)
+        return next(filter(self._is_done_channel, words), None)
+
+    def list_watchers(self, lease: LeaseId) -> set[int]:
+        """Return the addresses of the goroutines that wait for a lease's Session.Done."""
+        done, watchers = self._find_done(lease), set[int]()
+        waiter = done and self._memory.read_word(done + self._process.program.channel_receivers)
+        for _ in range(_MAX_WATCHERS):
+            if not waiter:
+                break
+            goroutine, waiter = self._memory.read_words(waiter, 2 * WORD_BYTES)  # sudog.g and next
+            watchers.add(goroutine)
         return watchers
 
     def _find_goroutine(self, lease: LeaseId) -> Goroutine | None:
@@ -148,57 +177,91 @@ class SessionReader:
         start = process.describe_start(goroutine)
         return goroutine if start and start.function.endswith(_SESSION_GOROUTINE) else None
 
-    def _search_memory(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
-        """Yield a state for each Session, and for each ID that counts and is not on a stack."""
-        map_keys = {entry.key_address for entries in self._entries.values() for entry in entries}
+    def _find_words(self, finder: WordFinder) -> Iterator[tuple[int, int]]:
+        """Yield the address and value of each match in writable memory."""
         # A global variable with an initial value is in a mapping of the executable.
         for address, chunk in self._memory.chunks(self._memory.list_regions(with_files=True)):
             self._process.check_time()
             self._heap.refresh()  # a slot's state must be no older than its content
-            for offset, word in finder.find(chunk):
-                lease, at = LeaseId(word), address + offset
-                if at in map_keys:
-                    continue
-                if state := self._judge_session(at - _ID_OFFSET, lease):
-                    yield lease, state
-                if self._may_be_in_use(at):
-                    slot = self._heap.read_slot(at)
-                    if slot.has_pointers or slot.size_bytes != _TINY_BLOCK_BYTES:
-                        self._outside_tiny_blocks.add(lease)
-                    yield lease, SessionState.ID_KEPT
+            yield from ((address + offset, word) for offset, word in finder.find(chunk))
 
-    def _may_be_in_use(self, address: int) -> bool:
-        """Return whether an ID is in a global variable, or in an object that may have survived."""
+    def _search_memory(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
+        """Yield a state for each Session, and for each ID that counts and is not on a stack."""
+        map_keys = {entry.key_address for entries in self._entries.values() for entry in entries}
+        for at, word in self._find_words(finder):
+            if at in map_keys:
+                continue
+            lease, slot = LeaseId(word), self._heap.read_slot(at)
+            if state := self._judge_session(at - _ID_OFFSET, lease):
+                yield lease, state
+            if self._note_block(lease, at, slot) or slot.state is SlotState.NEW:
+                continue
+            if self._may_be_in_use(at, slot) and not self._is_new_reply(at, slot):
+                yield lease, SessionState.ID_KEPT
+
+    def _note_block(self, lease: LeaseId, address: int, slot: Slot) -> bool:
+        """
+        Remember a copy of an ID that counts only if something points to it. Return if it is one.
+
+        Each keepalive puts the ID into a tiny block, where a lasting neighbor keeps it forever. A
+        standby's small struct or slice is in one too, and may since have moved to a new object.
+        """
+        is_new = slot.state is SlotState.NEW
+        if slot.has_pointers or not slot.is_in_use:
+            return False
+        if not is_new and slot.size_bytes != _TINY_BLOCK_BYTES:
+            return False
+        self._blocks[lease].update((slot.start, address))
+        if not is_new:
+            self._in_tiny_survivor.add(lease)
+        return True
+
+    def _is_pointer(self, address: int) -> bool:
+        """Return whether a word outside the stacks may be a pointer that the program can use."""
+        slot = self._heap.read_slot(address)
+        if not (slot.has_pointers and self._may_be_in_use(address, slot)):
+            return False
+        # A tiny block's first word is most often a string, which ends before an ID in the second.
+        pointer, length = self._memory.read_words(address, 2 * WORD_BYTES)
+        return not (
+            0 < length <= WORD_BYTES and _TEXT.fullmatch(self._memory.read(pointer, WORD_BYTES))
+        )
+
+    def _may_be_in_use(self, address: int, slot: Slot) -> bool:
+        """Return whether a word is in a global variable, or in an object that was not freed."""
         # Every keepalive passes the ID through the CPU's registers. So it lingers where those are
         # saved: on the stacks of threads, and since Go 1.26 in the scheduler's processors.
-        slot = self._heap.read_slot(address)
         if slot.state is SlotState.OUTSIDE:
             return any(address in section for section in self._process.globals)
-        if slot.state in (SlotState.SURVIVOR, SlotState.UNSWEPT):
-            return not (self._process.is_processor(slot) or self._is_in_new_reply(address))
+        if slot.is_in_use:
+            return not self._process.is_processor(slot)
         return slot.state is SlotState.UNKNOWN
 
-    def _is_in_new_reply(self, address: int) -> bool:
+    def _is_new_reply(self, address: int, slot: Slot) -> bool:
         """
-        Return whether an ID is in a reply that etcd sent after the last collection.
+        Return whether an ID is in a keepalive's reply that etcd sent after the last collection.
 
         gRPC allocates a reply before it waits for one, so the next reply after each collection
         lands in a survivor. Its header is new, unlike that of a grant which the program has kept.
         """
-        header = self._heap.read_slot(self._memory.read_word(address - WORD_BYTES))
-        if header.state is not SlotState.NEW:
-            return False
         # Since client 3.7, a message starts with a pointer of protobuf's.
-        words = self._memory.read_words(header.start, min(header.size_bytes, 5 * WORD_BYTES))
-        return _is_header(words[:4]) or _is_header(words[1:])
+        index = (address - slot.start) // WORD_BYTES
+        if slot.size_bytes != _REPLY_BYTES or index not in (1, 2):
+            return False
+        header, _, ttl, *unused = self._memory.read_words(slot.start, _REPLY_BYTES)[index - 1 :]
+        if not ttl or any(unused) or self._heap.read_slot(header).state is not SlotState.NEW:
+            return False
+        # The cluster and member IDs are hashes, so they are larger than any pointer.
+        ids = self._memory.read_words(header + (index - 1) * WORD_BYTES, 2 * WORD_BYTES)
+        return min(ids) >= 1 << 48
 
-    def _search_stacks(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
+    def _search_stacks(self, finder: WordFinder) -> Iterator[int]:
+        """Yield each match in the program's frames."""
         for goroutine in self._process.list_goroutines():
             if stack := self._process.read_stack(goroutine):
                 for offset, word in finder.find(stack.data):
                     if _is_in_own_frame(stack, stack.start + offset):
-                        self._outside_tiny_blocks.add(LeaseId(word))
-                        yield LeaseId(word), SessionState.ID_KEPT
+                        yield word
 
     def _judge_session(self, address: int, lease: int) -> SessionState | None:
         """Return the state of one copy of a Session; None if it is none, or is garbage."""
@@ -231,12 +294,6 @@ def are_options(process: GoProcess, address: int, lease: int) -> bool:
     """Return whether these can be a session's options. Only WithLease sets their lease."""
     ttl, own_lease = _OPTIONS.unpack(process.memory.read(address, _OPTIONS.size))
     return bool(ttl and own_lease in (0, lease))
-
-
-def _is_header(words: Sequence[int]) -> bool:
-    """Return whether these are two hashes, the cluster and member IDs, a revision and a term."""
-    is_larger_than_pointer = [word >= 1 << 48 for word in words]
-    return all(words) and is_larger_than_pointer == [True, True, False, False]
 
 
 def _is_in_own_frame(stack: Stack, address: int) -> bool:

@@ -29,27 +29,35 @@ class WordFinder:
     `python -m tests.benchmarks.go_heap` measures it.
     """
 
-    def __init__(self, words: Iterable[int]) -> None:
-        """Prepare the search. Words that fit in 32 bits are skipped: memory is full of those."""
+    def __init__(self, words: Iterable[int], *, are_pointers: bool = False) -> None:
+        """
+        Prepare the search. IDs that fit in 32 bits are skipped: memory is full of those.
+
+        Args:
+            are_pointers: Filter by the middle bytes, since all pointers into a heap start alike.
+        """
         self._words = {
             word.to_bytes(WORD_BYTES, "little", signed=True): word
             for word in words
-            if word >> 32 not in (0, -1)
+            if are_pointers or word >> 32 not in (0, -1)
         }
-        self._tables = {position: bytearray(256) for position in (7, 6, 5, 4)}
-        for number, half in enumerate({word[4:] for word in self._words}):
-            for position, table in self._tables.items():
-                table[half[position - 4]] |= 1 << number % 8
+        positions = (4, 3, 2, 1) if are_pointers else (7, 6, 5, 4)
+        self._tables = [(position, bytearray(256)) for position in positions]
+        # Neighbors share a bit, so that its tables stay sparse.
+        parts = sorted({tuple(word[position] for position in positions) for word in self._words})
+        for number, part in enumerate(parts):
+            for byte, (_, table) in zip(part, self._tables, strict=True):
+                table[byte] |= 1 << number * 8 // len(parts)
 
     def find(self, chunk: bytes) -> Iterator[tuple[int, int]]:
         """Yield the offset and value of each aligned word that is one of the words."""
-        bits = chunk[7::WORD_BYTES].translate(self._tables[7])
+        columns = (chunk[at::WORD_BYTES].translate(table) for at, table in self._tables)
+        bits = next(columns)
         candidates = bits.translate(_NONZERO_TO_ONE)
-        # In pointers and small numbers, the top byte alone rules out nearly every word.
+        # In most memory, the first byte alone rules out nearly every word.
         if candidates.count(1) > _MAX_DIRECT_LOOKUPS:
             mask = int.from_bytes(bits, "little")
-            for position in (6, 5, 4):
-                column = chunk[position::WORD_BYTES].translate(self._tables[position])
+            for column in columns:
                 if not (mask := mask & int.from_bytes(column, "little")):
                     return
             candidates = mask.to_bytes(len(bits), "little").translate(_NONZERO_TO_ONE)

@@ -238,7 +238,12 @@ class FakeKeepAlive:
     def __init__(self, memory, lease, function=NEW_SESSION, entry_state=SlotState.SURVIVOR):
         self.entry = memory.allocate(144, entry_state)
         self.address, channels, self.channel, waiter = map(memory.allocate, (112, 8, 112, 112))
+        self.done = memory.allocate(112)
+        """The channel of Session.Done, which the goroutine has in its frame."""
         self.goroutine = memory.add_goroutine("runtime.gopark", function)
+        memory.allocate(8)  # or the end of that stack would be a pointer to the next object
+        memory.put(self.done + 16, self.done + 16)
+        memory.put(self.goroutine.frames[-1], self.done)
         deadline = 1 << 63 | int(time.time() + 3600 + 2_682_288_000) << 30
         memory.put(self.entry, lease % (1 << 64), self.address)
         memory.put(self.address, channels, 1, 1, 1, 1, 1, deadline, 5, 9, deadline, 5, 9)

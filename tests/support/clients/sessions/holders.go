@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"math/rand"
 	"runtime"
 	"sync"
@@ -29,6 +30,7 @@ var (
 	initializedLease clientv3.LeaseID = 1
 	zeroLease        clientv3.LeaseID
 	latestState      any
+	latestBox        any
 )
 
 // work stands for a job that takes longer than any test.
@@ -277,6 +279,40 @@ var holders = map[label]func(l label, ready func()){
 		retain(grant)
 		ready()
 	},
+	{"only-the-done-channel", onlyID}: func(l label, ready func()) {
+		retain(l.open().Done())
+		ready()
+	},
+	{"polling-watchdog", onlyID}: func(l label, ready func()) {
+		done := l.open().Done()
+		ready()
+		for {
+			select {
+			case <-done:
+				panic("the session has ended")
+			default:
+				time.Sleep(40 * time.Millisecond)
+			}
+		}
+	},
+	{"id-in-interface", onlyID}: func(l label, ready func()) {
+		retain(l.open().Lease())
+		ready()
+	},
+	{"id-in-slice-of-two", onlyID}: func(l label, ready func()) {
+		retain([]clientv3.LeaseID{l.open().Lease(), l.open().Lease()})
+		ready()
+	},
+	{"id-in-refreshed-reply", onlyID}: func(l label, ready func()) {
+		status := &clientv3.LeaseTimeToLiveResponse{ID: l.open().Lease()}
+		retain(status)
+		ready()
+		go func() {
+			for range time.Tick(200 * time.Millisecond) {
+				*status = *must(client.TimeToLive(ctx, status.ID))
+			}
+		}()
+	},
 	{"watchdog", onlyID}: func(l label, ready func()) {
 		done := l.open().Done()
 		go func() { <-done; panic("the session has ended") }()
@@ -307,8 +343,14 @@ var holders = map[label]func(l label, ready func()){
 		}
 		ready()
 	},
-	{"only-the-done-channel", dropped}: func(l label, ready func()) {
-		retain(l.open().Done())
+	{"leaked-beside-a-tiny-object", dropped}: func(l label, ready func()) {
+		// Two allocations in a row share a block at least every other time.
+		lease := l.open().Lease()
+		for i := 0; i < 4; i++ {
+			latestBox = lease
+			retain(fmt.Sprint("u", i))
+		}
+		latestBox = nil
 		ready()
 	},
 	{"sync-pool", dropped}: func(l label, ready func()) {

@@ -35,7 +35,7 @@ const (
 	copied    = "copied"     // the program has only a copy of the struct
 	shortLife = "short-life" // the program has it until it closes it, which it soon does
 	noSession = "no-session" // the lease never had one
-	onlyID    = "only-id"    // it is garbage, but the program has the lease's ID, or waits for its end
+	onlyID    = "only-id"    // it is garbage, but the program has the lease's ID, or the channel of Done
 	dropped   = "dropped"    // it is garbage, and so is the ID
 )
 

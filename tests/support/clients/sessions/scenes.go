@@ -212,11 +212,6 @@ var activities = map[string]func(name string){
 		retain(mutex)
 		keepWorking()
 	},
-	"leak-with-stray-id": func(name string) {
-		session := newSession()
-		acquire(session, name)
-		retain(session.Lease()) // in a tiny block, like a copy that a neighbor keeps
-	},
 	"leak-in-servers-map": func(name string) {
 		server := &registry{held: map[string]*concurrency.Mutex{name: acquire(shared, name)}}
 		retain(server)

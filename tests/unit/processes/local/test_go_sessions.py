@@ -245,41 +245,95 @@ HEADER = (0xCDF8_1819_4E3A_8C32, 0x8E9E_05C5_2164_694D, 7, 2)
 """A cluster ID, a member ID, a revision and a raft term."""
 
 
+@pytest.mark.parametrize("first_words", [(), (0x91_0000,)], ids=["client 3.5", "client 3.7"])
 @pytest.mark.parametrize(
-    ("slot", "words", "state"),
+    ("slot", "header_words", "after_id", "slot_bytes", "state"),
     [
-        (NEW, HEADER, DROPPED),
-        (NEW, (0x90_0000, *HEADER), DROPPED),
-        (SURVIVOR, HEADER, ID_KEPT),
-        (UNSWEPT, HEADER, ID_KEPT),
-        (NEW, (0xC0_0000_1000, 0xC0_0000_2000, 7, 2), ID_KEPT),
-        (NEW, (*HEADER[:2], 0, 0), ID_KEPT),
+        pytest.param(NEW, HEADER, (60,), 64, DROPPED, id="reply"),
+        pytest.param(SURVIVOR, HEADER, (60,), 64, ID_KEPT, id="kept grant"),
+        pytest.param(UNSWEPT, HEADER, (60,), 64, ID_KEPT, id="recent grant"),
+        pytest.param(NEW, HEADER, (55, 60), 64, ID_KEPT, id="refreshed TimeToLive reply"),
+        pytest.param(NEW, HEADER, (), 64, ID_KEPT, id="last header that a follower saw"),
+        pytest.param(NEW, HEADER, (60,), 32, ID_KEPT, id="smaller struct"),
+        pytest.param(NEW, (0xC0_0000_1000, 0xC0_0000_2000), (60,), 64, ID_KEPT, id="job"),
     ],
-    ids=["reply", "reply in 3.7", "kept grant", "recent grant", "job", "UUID"],
 )
-def test_id_in_a_survivor_does_not_count_after_a_pointer_to_a_new_header(slot, words, state):
+def test_id_does_not_count_in_a_survivor_that_a_new_reply_has_filled(
+    first_words, slot, header_words, after_id, slot_bytes, state
+):
     process = Process()
     header = process.allocate(64, slot)
-    process.put(header, *words)
-    process.put(process.allocate(64), header, LEASE, 60)
+    process.put(header, *first_words, *header_words)
+    process.put(process.allocate(slot_bytes), *first_words, header, LEASE, *after_id)
 
     assert process.read_state() is state
 
 
 @pytest.mark.parametrize(
-    ("slot", "is_awaited", "state"),
-    [(0, True, ID_KEPT), (0, False, DROPPED), (8, True, DROPPED)],
-    ids=["watchdog", "no watchdog", "another channel in a dead slot"],
+    ("place", "state"),
+    [
+        ("survivor", ID_KEPT),
+        ("new object", ID_KEPT),
+        ("global variable", ID_KEPT),
+        ("frame", ID_KEPT),
+        ("freed object", DROPPED),
+        ("string", DROPPED),
+    ],
 )
-def test_session_is_not_dropped_while_a_goroutine_waits_for_its_end(slot, is_awaited, state):
+@pytest.mark.parametrize("target", ["done channel", "tiny block"])
+def test_session_is_dropped_only_if_nothing_points_to_its_channel_or_id(target, place, state):
     process = Process()
-    done, waiter = map(process.allocate, (112, 112))
-    process.put(done + 16, done + 16)
-    process.put(process.keep_alive.goroutine.frames[-1] + slot, done)
-    process.put(waiter, process.add_goroutine("runtime.gopark", "main.watchdog").address)
-    process.put(done + process.program.channel_receivers, waiter if is_awaited else 0)
+    block = process.allocate(16, spanclass=5)
+    process.put(block, LEASE)
+    addresses = {
+        "survivor": process.allocate(32),
+        "new object": process.allocate(32, NEW),
+        "global variable": GLOBALS,
+        "frame": process.add_goroutine("runtime.gopark", "main.poll").frames[-1],
+        "freed object": process.allocate(32, FREE),
+        "string": process.allocate(32, spanclass=9),
+    }
+    process.put(addresses[place], block if target == "tiny block" else process.keep_alive.done)
 
     assert process.read_state() is state
+
+
+@pytest.mark.parametrize(
+    ("first_word", "after_pointer", "state"),
+    [
+        pytest.param(int.from_bytes(b"u457", "little"), 4, DROPPED, id="neighboring string"),
+        pytest.param(LEASE + 1, 2, ID_KEPT, id="slice of two IDs"),
+        pytest.param(1_790_000_000, 3, ID_KEPT, id="struct with a time"),
+        pytest.param(ord("A"), 0, ID_KEPT, id="struct with a count"),
+    ],
+)
+def test_id_in_a_blocks_second_word_counts_unless_a_string_is_first(
+    first_word, after_pointer, state
+):
+    process = Process()
+    block = process.allocate(16, spanclass=5)
+    process.put(block, first_word, LEASE)
+    process.put(process.allocate(32), block, after_pointer)
+
+    assert process.read_state() is state
+
+
+def test_id_that_has_moved_from_a_tiny_block_to_a_new_slice_counts():
+    process = Process()
+    old, grown = process.allocate(16, spanclass=5), process.allocate(32, NEW, spanclass=9)
+    process.put(old, LEASE)
+    process.put(grown + 8, LEASE)
+    process.put(process.allocate(32), grown, 3, 4)
+
+    assert process.read_state() is ID_KEPT
+
+
+def test_channel_in_a_dead_slot_is_not_taken_for_the_sessions_own():
+    process = Process()
+    frame = process.keep_alive.goroutine.frames[-1]
+    process.put(frame, 0, process.keep_alive.done)
+
+    assert process.read_state() is NOT_KNOWN
 
 
 def test_id_counts_after_the_clients_own_copy_in_the_same_chunk():

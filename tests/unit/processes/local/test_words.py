@@ -22,3 +22,21 @@ def test_word_finder_agrees_with_a_plain_loop(leases, is_crowded, data):
     matches = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words))
 
     assert list(matches) == [(8 * at, word) for at, word in enumerate(words) if word in leases]
+
+
+@given(
+    offsets=st.lists(st.integers(0, 1 << 33), min_size=1, max_size=30),
+    heap=st.sampled_from([1 << 26, 0xC0_0000_0000, 0x1E9D_0800_0000]),
+    is_crowded=st.booleans(),
+    data=st.data(),
+)
+def test_pointer_finder_agrees_with_a_plain_loop(offsets, heap, is_crowded, data):
+    pointers = [heap + offset for offset in offsets]
+    near = st.integers(0, 47).map(lambda bit: pointers[0] ^ 1 << bit)
+    words = data.draw(st.lists(st.sampled_from([0, *pointers]) | near, max_size=60))
+    if is_crowded:
+        words += [pointers[0] ^ 1 << 20] * 300
+
+    matches = WordFinder(pointers, are_pointers=True).find(struct.pack(f"<{len(words)}q", *words))
+
+    assert list(matches) == [(8 * at, word) for at, word in enumerate(words) if word in pointers]
