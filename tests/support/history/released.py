@@ -20,7 +20,7 @@ FILES = TESTS / "project" / "release" / "files"
 FORMATS = (
     "c3bff93",
     *(f"0.{minor}.0" for minor in (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 13)),
-    *("1.0.0", "2.0.0", "2.1.0", "3.0.0"),
+    *("1.0.0", "2.0.0", "2.1.0", "3.0.0", "3.1.0"),
 )
 """
 The directories in FILES, oldest first, each named after the first release or commit of its formats.
