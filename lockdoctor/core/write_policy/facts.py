@@ -249,7 +249,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     def is_flagged_lock(self) -> bool:
         """Return whether the hold is flagged, and nothing suggests that it is not a lock's."""
         is_other = self.resembles_other_kind or self.may_be_waiter or self.is_product_key
-        return self.is_flagged and not is_other
+        return self.is_flagged and not (is_other or self.is_waiter)
 
     @property
     def is_confirmed_leak(self) -> bool:
