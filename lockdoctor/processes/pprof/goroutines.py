@@ -4,7 +4,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
-from itertools import islice
+from itertools import dropwhile, islice
 
 from msgspec import Struct
 
@@ -148,7 +148,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         by_role[role].append(stack)
         if stack.number is not None:
             stacks_by_number[stack.number] = stack
-        if role in _CALL_BY_WAITER_ROLE and (own := _application_frames(stack.frames, limit=1)):
+        if role in _CALL_BY_WAITER_ROLE and (own := _list_callers(stack)):
             callers[_CALL_BY_WAITER_ROLE[role], own[0]._replace(directory="")] += stack.count
         if role == "session" and stack.parent_number is not None:
             sessions_by_creator[stack.parent_number] += stack.count
@@ -199,7 +199,7 @@ def _group_lock_waiters(stacks: Iterable[Stack]) -> tuple[LockWaiters, ...]:
     """Group the goroutines that wait in Lock by their calls in the application's code."""
     by_frames: dict[tuple[Frame, ...], list[Stack]] = defaultdict(list)
     for stack in stacks:
-        by_frames[_application_frames(stack.frames)].append(stack)
+        by_frames[_list_callers(stack)].append(stack)
     return tuple(
         LockWaiters(
             frames,
@@ -210,6 +210,15 @@ def _group_lock_waiters(stacks: Iterable[Stack]) -> tuple[LockWaiters, ...]:
         for frames, group in by_frames.items()
         if frames
     )
+
+
+def _list_callers(waiter: Stack) -> tuple[Frame, ...]:
+    """Return the application's calls that led to Lock or Campaign."""
+    # Inside that call, a request runs other code too: protobuf, or an interceptor.
+    outer = dropwhile(
+        lambda frame: _classify_function(frame.function) not in _CALL_BY_WAITER_ROLE, waiter.frames
+    )
+    return _application_frames(tuple(outer))
 
 
 def _list_working(stacks: Mapping[int, Stack]) -> Iterator[tuple[int, Goroutine]]:

@@ -71,6 +71,20 @@ def test_lock_call_blocked_on_rpc_is_not_a_waiter() -> None:
     assert count_goroutines([stack("google.golang.org/grpc.invoke", lock, "main.f")]).waiting == 0
 
 
+@pytest.mark.parametrize(
+    "inner", ["google.golang.org/protobuf/proto.Unmarshal", "main.traceRequests.func1"]
+)
+def test_waiter_in_a_request_is_named_by_its_caller(inner: str) -> None:
+    package = "go.etcd.io/etcd/client/v3/concurrency"
+    wait = (f"{package}.waitDeletes", f"{package}.(*Mutex).Lock", "main.work")
+    counts = count_goroutines([stack(*wait), stack(inner, "google.golang.org/grpc.invoke", *wait)])
+
+    assert counts.callers == (CallSite("Lock", Frame("main.work", "x.go:1"), 2),)
+    assert [(group.frames[0].function, group.goroutines) for group in counts.in_lock] == [
+        ("main.work", 2)
+    ]
+
+
 def test_only_most_frequent_callers_are_named() -> None:
     package = "go.etcd.io/etcd/client/v3/concurrency"
     wait = (f"{package}.waitDeletes", f"{package}.(*Mutex).Lock")
