@@ -13,12 +13,11 @@ session is dropped if:
 4. Nor does the program point to the channel of Session.Done, as a watchdog does.
 5. After that, NewSession's goroutine still runs. It would have ended with Close or Orphan.
 
-Two kinds of survivors often have the ID only as garbage: see `_is_new_reply` and `_note_block`.
+Two kinds of survivors often have the ID only as garbage: see `is_new_reply` and `_needs_pointer`.
 
 Only lease IDs and their states leave this module.
 """
 
-import re
 import struct
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
@@ -29,7 +28,14 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local.go_heap import ARENA_BYTES, Slot, SlotState
 from lockdoctor.processes.local.go_memory import MapEntry, count_readers
-from lockdoctor.processes.local.go_process import GoProcess, Goroutine, Stack
+from lockdoctor.processes.local.go_process import GoProcess, Goroutine
+from lockdoctor.processes.local.go_words import (
+    is_new_reply,
+    is_pointer,
+    may_be_in_use,
+    search_memory,
+    search_stacks,
+)
 from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
 
 SWAPPED = "a part of its memory is swapped out"
@@ -43,11 +49,6 @@ _OPTIONS = struct.Struct("<qq")
 
 _TINY_BLOCK_BYTES = 16
 """Go packs small objects without pointers into a block, which survives if any of them does."""
-
-_TEXT = re.compile(rb"[ -~][ -~\0]*")
-
-_REPLY_BYTES = 64
-"""The slot of a LeaseKeepAliveResponse: its header, ID and TTL, and protobuf's unused fields."""
 
 _MAX_WATCHERS = 1000
 """The most goroutines to list in a channel's queue, which can change while it is read."""
@@ -93,9 +94,8 @@ class SessionReader:
             if not missing:
                 return
             finder = WordFinder(missing)
-            on_stacks = (
-                (LeaseId(id_), SessionState.ID_KEPT) for id_ in self._search_stacks(finder)
-            )
+            ids = search_stacks(self._process, finder)
+            on_stacks = ((LeaseId(id_), SessionState.ID_KEPT) for id_ in ids)
             for lease, state in chain(self._search_memory(finder), on_stacks):
                 missing.discard(lease)
                 self.states[lease] = SessionState.combine([state, self.states.get(lease, state)])
@@ -120,8 +120,9 @@ class SessionReader:
         finder = WordFinder(owners, are_pointers=True)
         for _ in range(_SEARCH_COUNT if owners else 0):
             generation = self._heap.read_generation()
-            in_memory = (word for at, word in self._find_words(finder) if self._is_pointer(at))
-            for pointer in chain(in_memory, self._search_stacks(finder)):
+            matches = search_memory(self._process, finder)
+            in_memory = (word for at, word, slot in matches if is_pointer(self._process, at, slot))
+            for pointer in chain(in_memory, search_stacks(self._process, finder)):
                 unreferenced.difference_update(owners[pointer])
                 self.states.update(dict.fromkeys(owners[pointer], SessionState.ID_KEPT))
             if unreferenced and self._memory.skipped:
@@ -177,91 +178,26 @@ class SessionReader:
         start = process.describe_start(goroutine)
         return goroutine if start and start.function.endswith(_SESSION_GOROUTINE) else None
 
-    def _find_words(self, finder: WordFinder) -> Iterator[tuple[int, int]]:
-        """Yield the address and value of each match in writable memory."""
-        # A global variable with an initial value is in a mapping of the executable.
-        for address, chunk in self._memory.chunks(self._memory.list_regions(with_files=True)):
-            self._process.check_time()
-            self._heap.refresh()  # a slot's state must be no older than its content
-            yield from ((address + offset, word) for offset, word in finder.find(chunk))
-
     def _search_memory(self, finder: WordFinder) -> Iterator[tuple[LeaseId, SessionState]]:
         """Yield a state for each Session, and for each ID that counts and is not on a stack."""
+        process = self._process
         map_keys = {entry.key_address for entries in self._entries.values() for entry in entries}
-        for at, word in self._find_words(finder):
+        for at, word, slot in search_memory(process, finder):
             if at in map_keys:
                 continue
-            lease, slot = LeaseId(word), self._heap.read_slot(at)
+            lease, is_new = LeaseId(word), slot.state is SlotState.NEW
             if state := self._judge_session(at - _ID_OFFSET, lease):
                 yield lease, state
-            if self._note_block(lease, at, slot) or slot.state is SlotState.NEW:
-                continue
-            if self._may_be_in_use(at, slot) and not self._is_new_reply(at, slot):
+            if _needs_pointer(slot):
+                self._blocks[lease].update((slot.start, at))
+                if not is_new:
+                    self._in_tiny_survivor.add(lease)
+            elif (
+                not is_new
+                and may_be_in_use(process, at, slot)
+                and not is_new_reply(process, at, slot)
+            ):
                 yield lease, SessionState.ID_KEPT
-
-    def _note_block(self, lease: LeaseId, address: int, slot: Slot) -> bool:
-        """
-        Remember a copy of an ID that counts only if something points to it. Return if it is one.
-
-        Each keepalive puts the ID into a tiny block, where a lasting neighbor keeps it forever. A
-        standby's small struct or slice is in one too, and may since have moved to a new object.
-        """
-        is_new = slot.state is SlotState.NEW
-        if slot.has_pointers or not slot.is_in_use:
-            return False
-        if not is_new and slot.size_bytes != _TINY_BLOCK_BYTES:
-            return False
-        self._blocks[lease].update((slot.start, address))
-        if not is_new:
-            self._in_tiny_survivor.add(lease)
-        return True
-
-    def _is_pointer(self, address: int) -> bool:
-        """Return whether a word outside the stacks may be a pointer that the program can use."""
-        slot = self._heap.read_slot(address)
-        if not (slot.has_pointers and self._may_be_in_use(address, slot)):
-            return False
-        # A tiny block's first word is most often a string, which ends before an ID in the second.
-        pointer, length = self._memory.read_words(address, 2 * WORD_BYTES)
-        return not (
-            0 < length <= WORD_BYTES and _TEXT.fullmatch(self._memory.read(pointer, WORD_BYTES))
-        )
-
-    def _may_be_in_use(self, address: int, slot: Slot) -> bool:
-        """Return whether a word is in a global variable, or in an object that was not freed."""
-        # Every keepalive passes the ID through the CPU's registers. So it lingers where those are
-        # saved: on the stacks of threads, and since Go 1.26 in the scheduler's processors.
-        if slot.state is SlotState.OUTSIDE:
-            return any(address in section for section in self._process.globals)
-        if slot.is_in_use:
-            return not self._process.is_processor(slot)
-        return slot.state is SlotState.UNKNOWN
-
-    def _is_new_reply(self, address: int, slot: Slot) -> bool:
-        """
-        Return whether an ID is in a keepalive's reply that etcd sent after the last collection.
-
-        gRPC allocates a reply before it waits for one, so the next reply after each collection
-        lands in a survivor. Its header is new, unlike that of a grant which the program has kept.
-        """
-        # Since client 3.7, a message starts with a pointer of protobuf's.
-        index = (address - slot.start) // WORD_BYTES
-        if slot.size_bytes != _REPLY_BYTES or index not in (1, 2):
-            return False
-        header, _, ttl, *unused = self._memory.read_words(slot.start, _REPLY_BYTES)[index - 1 :]
-        if not ttl or any(unused) or self._heap.read_slot(header).state is not SlotState.NEW:
-            return False
-        # The cluster and member IDs are hashes, so they are larger than any pointer.
-        ids = self._memory.read_words(header + (index - 1) * WORD_BYTES, 2 * WORD_BYTES)
-        return min(ids) >= 1 << 48
-
-    def _search_stacks(self, finder: WordFinder) -> Iterator[int]:
-        """Yield each match in the program's frames."""
-        for goroutine in self._process.list_goroutines():
-            if stack := self._process.read_stack(goroutine):
-                for offset, word in finder.find(stack.data):
-                    if _is_in_own_frame(stack, stack.start + offset):
-                        yield word
 
     def _judge_session(self, address: int, lease: int) -> SessionState | None:
         """Return the state of one copy of a Session; None if it is none, or is garbage."""
@@ -296,11 +232,12 @@ def are_options(process: GoProcess, address: int, lease: int) -> bool:
     return bool(ttl and own_lease in (0, lease))
 
 
-def _is_in_own_frame(stack: Stack, address: int) -> bool:
-    """Return whether the program may still use a word of a stack. Go does not track integers."""
-    return stack.frames is None or any(
-        # A preempted goroutine has its registers in that function's frame.
-        (not call.is_plumbing or call.function == "runtime.asyncPreempt")
-        and 0 <= address - sp < call.frame_bytes + WORD_BYTES + call.argument_bytes
-        for call, _, sp in stack.frames
-    )
+def _needs_pointer(slot: Slot) -> bool:
+    """
+    Return whether a copy of an ID in this slot counts only if something points to it.
+
+    Each keepalive puts the ID into a tiny block, where a lasting neighbor keeps it forever. A
+    standby's small struct or slice is in one too, and may since have moved to a new object.
+    """
+    is_tiny_or_new = slot.size_bytes == _TINY_BLOCK_BYTES or slot.state is SlotState.NEW
+    return is_tiny_or_new and slot.is_in_use and not slot.has_pointers
