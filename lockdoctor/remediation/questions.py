@@ -178,7 +178,7 @@ class Dialog:
         if not any(target.approved_holds for target in targets):
             yield from self._say(heading, *effects)
             if first.is_dropped:
-                yield _wrap("A healthy worker that keeps only the ID's text, or Ctx, would fail.")
+                yield _wrap("A healthy worker that keeps only the ID's text would fail.")
                 yield from list_logs(first)
             return
         yield _wrap(heading)

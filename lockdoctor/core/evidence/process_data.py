@@ -351,7 +351,7 @@ class SessionState(StrEnum):
     TOO_NEW = "too-new"
     """No collection has examined it yet. Go runs the next one within two minutes."""
     ID_KEPT = "id-kept"
-    """It was collected, but the program still has the lease's ID, or Session.Done's channel."""
+    """It was collected, but the program still has the lease's ID, or its Done or Ctx."""
     NOT_KNOWN = "not-known"
     """The lease has no Session, or see `LocalProcess.why_unread` and `has_never_collected`."""
     DROPPED = "dropped"

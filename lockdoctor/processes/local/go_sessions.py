@@ -10,7 +10,7 @@ session is dropped if:
 2. After that, all writable memory has no Session with the lease's ID, except in freed slots.
 3. Nor is the ID in a global variable, in an object that survived the last collection, or in one of
    the program's frames. Newer objects do not count, since every keepalive's reply has the ID.
-4. Nor does the program point to the channel of Session.Done, as a watchdog does.
+4. Nor does the program point to Session.Done, Session.Ctx or its channel, as a watchdog does.
 5. After that, NewSession's goroutine still runs. It would have ended with Close or Orphan.
 
 Two kinds of survivors often have the ID only as garbage: see `is_new_reply` and `_needs_pointer`.
@@ -22,6 +22,7 @@ import struct
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
+from typing import NamedTuple
 
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.leases import LeaseId
@@ -45,6 +46,9 @@ _SESSION_GOROUTINE = "/concurrency.NewSession.func1"
 _ID_OFFSET = 16
 """The offset of Session.id. The word before it points to the session's options."""
 
+_DONE_OFFSET_WITHOUT_CTX = 32
+"""The offset of Session.donec before client 3.6, which added Session.Ctx."""
+
 _OPTIONS = struct.Struct("<qq")
 
 _TINY_BLOCK_BYTES = 16
@@ -58,6 +62,17 @@ _SEARCH_COUNT = 2
 How many searches must miss a Session and its ID. A value can move, with a stack or a slice, from
 memory that the search has yet to read to memory that it has passed.
 """
+
+
+class _Context(NamedTuple):
+    """The *cancelCtx of Session.Ctx."""
+
+    type_word: int
+    """What precedes each pointer to it that is a context.Context."""
+    address: int
+    channel: int
+    client_objects: tuple[int, ...]
+    """The objects through which the client itself has that Context, or the channel."""
 
 
 class SessionReader:
@@ -109,19 +124,26 @@ class SessionReader:
                 self.states[lease] = SessionState.DROPPED
 
     def _rule_out_pointers(self, leases: Collection[LeaseId]) -> set[LeaseId]:
-        """Return the leases to whose Done channel, and to whose ID's blocks, nothing points."""
+        """Return the leases to whose channels, context and ID's blocks nothing points."""
         owners: dict[int, list[LeaseId]] = defaultdict(list)
+        contexts: dict[int, _Context] = {}
+        has_context = self._process.program.session_done != _DONE_OFFSET_WITHOUT_CTX
         for lease in leases:
-            if done := self._find_done(lease):
-                blocks = self._blocks[lease] if lease in self._in_tiny_survivor else ()
-                for address in (done, *blocks):
-                    owners[address].append(lease)
+            if not (done := self._find_done(lease)):
+                continue
+            targets = [done, *(self._blocks[lease] if lease in self._in_tiny_survivor else ())]
+            if has_context:
+                if not (context := self._find_context(lease)):
+                    continue
+                contexts[context.address] = contexts[context.channel] = context
+                targets += (context.address, context.channel)
+            for address in targets:
+                owners[address].append(lease)
         unreferenced = {*own for own in owners.values()}
         finder = WordFinder(owners, are_pointers=True)
         for _ in range(_SEARCH_COUNT if owners else 0):
             generation = self._heap.read_generation()
-            matches = search_memory(self._process, finder)
-            in_memory = (word for at, word, slot in matches if is_pointer(self._process, at, slot))
+            in_memory = self._find_pointers(finder, contexts)
             for pointer in chain(in_memory, search_stacks(self._process, finder)):
                 unreferenced.difference_update(owners[pointer])
                 self.states.update(dict.fromkeys(owners[pointer], SessionState.ID_KEPT))
@@ -131,6 +153,34 @@ class SessionReader:
             if generation == self._heap.read_generation():
                 break
         return unreferenced
+
+    def _find_pointers(self, finder: WordFinder, contexts: Mapping[int, _Context]) -> Iterator[int]:
+        """Yield each pointer outside the stacks, except the client's own to these contexts."""
+        for at, pointer, slot in search_memory(self._process, finder):
+            if context := contexts.get(pointer):
+                if slot.start in context.client_objects:
+                    continue
+                # Its cancel function and its parent point to it too, but not as a Context.
+                is_context = self._memory.read_word(at - WORD_BYTES) == context.type_word
+                if pointer == context.address and not is_context:
+                    continue
+            if is_pointer(self._process, at, slot):
+                yield pointer
+
+    def _find_context(self, lease: LeaseId) -> _Context | None:
+        """Return a lease's Session.Ctx; None if it is not as the client leaves it."""
+        read_word = self._memory.read_word
+        if not (keep_alive := self._find_keep_alive(lease)):
+            return None
+        # KeepAlive wraps it in a valueCtx, which starts with its parent, and which is ctxs[0].
+        wrapper = read_word(read_word(keep_alive + 3 * WORD_BYTES) + WORD_BYTES)
+        type_word, address = self._memory.read_words(wrapper, 2 * WORD_BYTES)
+        channel = read_word(address + 4 * WORD_BYTES)  # cancelCtx.done, an atomic.Value
+        # One of the channel's waiters is keepAliveCtxCloser, so any second one is the program's.
+        waiter = read_word(channel + self._process.program.channel_receivers)
+        if not (waiter and self._is_done_channel(channel)):
+            return None
+        return _Context(type_word, address, channel, (wrapper, address, waiter))
 
     def _find_done(self, lease: LeaseId) -> int | None:
         """Return the channel of a lease's Session.Done; None if its goroutine is not at rest."""
@@ -156,10 +206,10 @@ class SessionReader:
             watchers.add(goroutine)
         return watchers
 
-    def _find_goroutine(self, lease: LeaseId) -> Goroutine | None:
-        """Return NewSession's goroutine, if it alone reads the lease's replies."""
-        process, read_word = self._process, self._memory.read_word
-        process.check_time()
+    def _find_keep_alive(self, lease: LeaseId) -> int | None:
+        """Return the address of a lease's clientv3.keepAlive, if it has one, with one reader."""
+        read_word = self._memory.read_word
+        self._process.check_time()
         # An entry on a stack, or one that a growing map left behind, may point to memory that now
         # has another lease's keepAlive. Two current entries mean that two clients renew the lease.
         keep_alives = {
@@ -169,9 +219,15 @@ class SessionReader:
             and read_word(entry.key_address) == lease % (1 << 64)
             and read_word(entry.value_address) == entry.keep_alive
         }
-        if len(keep_alives) != 1 or count_readers(self._memory, *keep_alives) != 1:
+        is_alone = len(keep_alives) == 1 and count_readers(self._memory, *keep_alives) == 1
+        return keep_alives.pop() if is_alone else None
+
+    def _find_goroutine(self, lease: LeaseId) -> Goroutine | None:
+        """Return NewSession's goroutine, if it alone reads the lease's replies."""
+        process, read_word = self._process, self._memory.read_word
+        if not (keep_alive := self._find_keep_alive(lease)):
             return None
-        channel = read_word(read_word(*keep_alives))  # keepAlive.chs[0]
+        channel = read_word(read_word(keep_alive))  # keepAlive.chs[0]
         waiter = read_word(channel + process.program.channel_receivers)  # recvq.first
         goroutine = process.read_goroutine(read_word(waiter))
         # A program's own goroutine can drain a plain KeepAlive, which has no Session to find.

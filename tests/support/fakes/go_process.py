@@ -28,6 +28,7 @@ GENERATION = 10
 
 CLIENT = "go.etcd.io/etcd/client/v3"
 NEW_SESSION = f"{CLIENT}/concurrency.NewSession.func1"
+CONTEXT_TYPE = 0x92_0000
 PROCESSOR_TYPE = 0x90_0000
 FRAME_BYTES = 64
 """The size of each function's frame. Its arguments take another 16 bytes."""
@@ -246,8 +247,35 @@ class FakeKeepAlive:
         memory.put(self.goroutine.frames[-1], self.done)
         deadline = 1 << 63 | int(time.time() + 3600 + 2_682_288_000) << 30
         memory.put(self.entry, lease % (1 << 64), self.address)
-        memory.put(self.address, channels, 1, 1, 1, 1, 1, deadline, 5, 9, deadline, 5, 9)
+        memory.put(
+            self.address,
+            channels,
+            1,
+            1,
+            self._add_context(memory),
+            1,
+            1,
+            deadline,
+            5,
+            9,
+            deadline,
+            5,
+            9,
+        )
         memory.put(channels, self.channel)
         memory.put(self.channel + 24, 8)
         memory.put(self.channel + memory.program.channel_receivers, waiter)
         memory.put(waiter, self.goroutine.address)
+
+    def _add_context(self, memory):
+        """Add Session.Ctx with the client's own pointers to it, and return keepAlive.ctxs."""
+        self.context, self.context_done = memory.allocate(80), memory.allocate(112)
+        contexts, wrapper, cancel, closer = map(memory.allocate, (16, 48, 16, 112))
+        memory.put(contexts + 8, wrapper)
+        memory.put(wrapper, CONTEXT_TYPE, self.context)
+        memory.put(cancel, 0x40_1000, self.context)
+        memory.put(self.context + 32, self.context_done)
+        memory.put(self.context_done + 16, self.context_done + 16)
+        memory.put(self.context_done + memory.program.channel_receivers, closer)
+        memory.put(closer + 88, self.context_done)
+        return contexts

@@ -33,6 +33,21 @@ var (
 	latestBox        any
 )
 
+// contextOf returns Session.Ctx. Client 3.5 lacks it, and gets a context that ends with Session.Done.
+func contextOf(session *concurrency.Session) context.Context {
+	if newer, ok := any(session).(interface{ Ctx() context.Context }); ok {
+		return newer.Ctx()
+	}
+	return doneContext{context.Background(), session.Done()}
+}
+
+type doneContext struct {
+	context.Context
+	done <-chan struct{}
+}
+
+func (c doneContext) Done() <-chan struct{} { return c.done }
+
 // work stands for a job that takes longer than any test.
 func work(ready func()) {
 	ready()
@@ -318,6 +333,40 @@ var holders = map[label]func(l label, ready func()){
 		go func() { <-done; panic("the session has ended") }()
 		ready()
 	},
+	{"only-the-context", onlyID}: func(l label, ready func()) {
+		retain(&struct{ ctx context.Context }{contextOf(l.open())})
+		ready()
+	},
+	{"only-the-channel-of-the-context", onlyID}: func(l label, ready func()) {
+		retain(contextOf(l.open()).Done())
+		ready()
+	},
+	{"watchdog-of-the-context", onlyID}: func(l label, ready func()) {
+		go func(ctx context.Context) { <-ctx.Done(); panic("the session has ended") }(contextOf(l.open()))
+		ready()
+	},
+	{"callback-of-the-context", onlyID}: func(l label, ready func()) {
+		context.AfterFunc(contextOf(l.open()), func() { panic("the session has ended") })
+		ready()
+	},
+	{"child-of-the-context", onlyID}: func(l label, ready func()) {
+		child, cancel := context.WithTimeout(contextOf(l.open()), time.Hour)
+		defer cancel()
+		ready()
+		<-child.Done()
+	},
+	{"worker-that-polls-the-context", onlyID}: func(l label, ready func()) {
+		ctx := contextOf(l.open())
+		ready()
+		for {
+			select {
+			case <-ctx.Done():
+				panic("the session has ended")
+			default:
+				time.Sleep(40 * time.Millisecond)
+			}
+		}
+	},
 	{"id-in-reallocated-struct", onlyID}: func(l label, ready func()) {
 		state := &struct{ lease clientv3.LeaseID }{l.open().Lease()}
 		ready()
@@ -331,6 +380,12 @@ var holders = map[label]func(l label, ready func()){
 
 	{"leaked-lock", dropped}: func(l label, ready func()) {
 		l.lock(l.open())
+		ready()
+	},
+	{"leaked-lock-taken-with-the-context", dropped}: func(l label, ready func()) {
+		session := l.open()
+		must(client.Get(contextOf(session), "/config"))
+		l.lock(session)
 		ready()
 	},
 	{"leaked-lock-of-running-goroutine", dropped}: func(l label, ready func()) {

@@ -14,6 +14,7 @@ from lockdoctor.processes.local.go_process import Status
 from lockdoctor.processes.local.go_sessions import SessionReader
 from tests.support.fakes.go_process import (
     CLIENT,
+    CONTEXT_TYPE,
     FRAME_BYTES,
     GENERATION,
     GLOBALS,
@@ -280,7 +281,7 @@ def test_id_does_not_count_in_a_survivor_that_a_new_reply_has_filled(
         ("string", DROPPED),
     ],
 )
-@pytest.mark.parametrize("target", ["done channel", "tiny block"])
+@pytest.mark.parametrize("target", ["done channel", "context", "context's channel", "tiny block"])
 def test_session_is_dropped_only_if_nothing_points_to_its_channel_or_id(target, place, state):
     process = Process()
     block = process.allocate(16, spanclass=5)
@@ -293,9 +294,29 @@ def test_session_is_dropped_only_if_nothing_points_to_its_channel_or_id(target, 
         "freed object": process.allocate(32, FREE),
         "string": process.allocate(32, spanclass=9),
     }
-    process.put(addresses[place], block if target == "tiny block" else process.keep_alive.done)
+    words = {
+        "done channel": [process.keep_alive.done],
+        "context": [CONTEXT_TYPE, process.keep_alive.context],
+        "context's channel": [process.keep_alive.context_done],
+        "tiny block": [block],
+    }
+    process.put(addresses[place], *words[target])
 
     assert process.read_state() is state
+
+
+def test_session_whose_context_is_not_found_is_not_dropped():
+    process = Process()
+    process.put(process.keep_alive.context + 32, 0)
+
+    assert process.read_state() is NOT_KNOWN
+
+
+def test_context_does_not_count_if_the_client_has_no_session_ctx():
+    process = Process(version=21)
+    process.put(process.allocate(32), CONTEXT_TYPE, process.keep_alive.context)
+
+    assert process.read_state() is DROPPED
 
 
 @pytest.mark.parametrize(
