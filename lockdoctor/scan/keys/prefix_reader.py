@@ -144,12 +144,12 @@ class PrefixReader:
         may have been released, or may have expired.
         """
         missed = [key.key for key in self.list_deleted_keys() if not is_sampled(key.lease_id)]
-        deleted = (event.key for event in self.events if isinstance(event, KeyDeleted))
-        if self.has_gap or sorted(deleted) != sorted(missed):
-            return False
         holders = {lock.keys[0].key for lock in self.locks if lock.kind in CONTENDED_KINDS}
+        if self.has_gap or not holders.issubset(missed):
+            return False
+        deleted = (event.key for event in self.events if isinstance(event, KeyDeleted))
         written = (event.key for event in self.events if isinstance(event, KeyPut))
-        return holders.issubset(missed) and all(
+        return sorted(deleted) == sorted(missed) and all(
             key.create_revision > self.first.revision for key in written
         )
 
