@@ -174,14 +174,15 @@ def test_one_answer_ends_a_deadlock_of_retries_and_only_the_standbys_session(
         assert "The holders have queued for each other's locks" in unwrapped(scan)
         assert read_findings(scan).keys() == {"/billing/a", "/billing/b"}
 
-        questions = {}
+        questions, asked = {}, []
 
         def skip(screen: str) -> str:
             questions[find_asked_lock(screen).removeprefix("/billing/")] = screen
             return ""
 
         def end_loser(screen: str) -> str:
-            return "deadlock" if find_asked_lock(screen) == f"/billing/{losing}" else ""
+            asked.append(find_asked_lock(screen))
+            return "deadlock" if asked[-1] == f"/billing/{losing}" else ""
 
         user.paste(step, skip)
         assert questions.keys() == {winning, losing}
@@ -195,9 +196,10 @@ def test_one_answer_ends_a_deadlock_of_retries_and_only_the_standbys_session(
         else:
             ended = user.paste(step, end_loser)
 
-        # After the answer, the other side of the cycle is not asked about.
-        asked = 1 if follows_question else list(questions).index(losing) + 1
-        assert (ended.code, ended.stdout.count("Press Enter")) == (0, asked)
+        # After the answer, the other side of the cycle is not asked about. Which side comes first
+        # depends on the waiters that each run sees.
+        count = 1 if follows_question else asked.index(f"/billing/{losing}") + 1
+        assert (ended.code, ended.stdout.count("Press Enter")) == (0, count)
         service.wait_for(f"released {winning}")
         # Both locks are free now. If the standby still had its session, its next attempt would
         # succeed, and its job would run although the leader's job has used its lock.
