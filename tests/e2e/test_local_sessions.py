@@ -79,7 +79,9 @@ def test_under_constant_collection_dropped_sessions_are_found_and_no_live_one(st
     counts = defaultdict(Counter)
     for read in range(1, READ_COUNT + 1):
         program.process.wait_for("collected", read * MIN_COLLECTIONS_PER_READ)
-        for number, (name, truth, state) in enumerate(read_states(program)[1]):
+        found, states = read_states(program)
+        assert "exited" not in found.why_unread
+        for number, (name, truth, state) in enumerate(states):
             counts[number, name, truth][state] += 1
 
     leaks = []

@@ -77,6 +77,7 @@ def test_step_ends_leaked_sessions_and_spares_a_pool_and_standbys(endpoint, is_g
         compact(endpoint)
 
         status, screen = run_scan(endpoint, "/gateway/")
+        assert len(revoke_steps(screen)) == 1, screen
         (step,) = revoke_steps(screen)
         questions = follow_step(step)
 

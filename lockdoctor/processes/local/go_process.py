@@ -144,7 +144,7 @@ class GoProcess:
         self._relocation = program.find_relocation(memory)
         shift = self._relocation
         self.globals = [range(part.start + shift, part.stop + shift) for part in program.globals]
-        self._list_at, main = self._find_goroutine_list()
+        self._lists_at, main = self._find_goroutine_lists()
         self.heap = GoHeap.find(memory, program, self._read_variables(), main)
 
     def check_time(self) -> None:
@@ -157,10 +157,10 @@ class GoProcess:
             self.check_time()
             yield piece
 
-    def _find_goroutine_list(self) -> tuple[int, int]:
-        """Return the address of the slice runtime.allgs, and that of main, which it starts with."""
+    def _find_goroutine_lists(self) -> tuple[list[int], int]:
+        """Return where the slice runtime.allgs may be, and the address of main, its first item."""
         read_word, own = self.memory.read_word, self.program.goroutine_self
-        found = []
+        found: dict[int, int] = {}
         for address, chunk in self._read_variables():
             # The slice may straddle two chunks.
             words = [
@@ -174,11 +174,10 @@ class GoProcess:
                     continue
                 main, last = read_word(array), read_word(array + (length - 1) * WORD_BYTES)
                 if last and read_word(main + own) == main and self.read_goroutine(main).id == 1:
-                    found.append((length, address + index * WORD_BYTES, main))
+                    found[address + index * WORD_BYTES] = main
         if not found:
             raise ProcessReadError("its goroutines were not found")
-        # runtime.allgptr has the same array, and any two numbers may follow it.
-        return max(found)[1:]
+        return list(found), next(iter(found.values()))
 
     def read_goroutine(self, address: int) -> Goroutine:
         return Goroutine(address, *self.program.goroutine.read(self.memory, address))
@@ -207,10 +206,13 @@ class GoProcess:
 
     def _list_addresses(self) -> list[int]:
         for _ in range(_MAX_READS):
-            array, length = self.memory.read_words(self._list_at, 2 * WORD_BYTES)
+            # runtime.allgptr has the same array, and any two numbers may follow it. The collector
+            # has a copy of the slice too, but it does not grow, and is cleared after each cycle.
+            at = max(self._lists_at, key=lambda at: self.memory.read_word(at + WORD_BYTES))
+            array, length = self.memory.read_words(at, 2 * WORD_BYTES)
             addresses = list(self.memory.read_words(array, min(length, ARENA_BYTES) * WORD_BYTES))
             # An array that the slice has outgrown may be reused at once.
-            if addresses and all(addresses) and self.memory.read_word(self._list_at) == array:
+            if addresses and all(addresses) and self.memory.read_word(at) == array:
                 return addresses
         raise ProcessReadError("its goroutines changed too fast")
 

@@ -76,7 +76,7 @@ class ProcessMemory:
             data = os.pread(self._descriptor, size, address)
         except OSError, OverflowError:
             return b""
-        if not data:  # an unmapped address is an error; only a dead address space is empty
+        if size and not data:  # an unmapped address is an error; a dead address space is empty
             raise ProcessLookupError
         return data
 

@@ -94,6 +94,19 @@ def test_only_the_runtimes_own_slice_is_taken_for_the_list(decoy):
     assert [goroutine.id for goroutine in memory.open().list_goroutines()] == [1, 2, 3]
 
 
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_collectors_copy_of_the_list_hides_no_goroutine(is_cleared):
+    memory = FakeGoMemory()
+    copy_at = GLOBALS + 2048
+    memory.put(copy_at, memory.goroutine_array, 2, 2)
+    process = memory.open()
+    memory.add_goroutine("main.work")
+    if is_cleared:
+        memory.put(copy_at, 0, 0, 0)
+
+    assert [goroutine.id for goroutine in process.list_goroutines()] == [1, 2, 3]
+
+
 def test_stack_that_ends_too_early_is_not_unwound():
     memory = FakeGoMemory()
     worker = memory.add_goroutine("runtime.gopark", "main.work", "main.serve")

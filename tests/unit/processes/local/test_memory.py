@@ -35,6 +35,11 @@ def test_swapped_page_is_skipped_content_but_a_guard_page_is_none(tmp_path, flag
         assert (addresses, memory.skipped) == ([0, 2 * PAGE], skipped)
 
 
+def test_read_of_no_bytes_is_not_taken_for_an_exit(tmp_path):
+    with open_pages(tmp_path, [PRESENT], readable_count=1) as memory:
+        assert memory.read(0, 0) == b""
+
+
 def test_rest_of_a_short_read_is_skipped(tmp_path):
     with open_pages(tmp_path, [PRESENT] * 3, readable_count=1) as memory:
         assert list(memory.chunks([range(3 * PAGE)])) == [(0, bytes(PAGE))]
