@@ -97,7 +97,7 @@ def test_only_the_runtimes_own_slice_is_taken_for_the_list(decoy):
 @pytest.mark.parametrize("is_cleared", [False, True])
 def test_collectors_copy_of_the_list_hides_no_goroutine(is_cleared):
     memory = FakeGoMemory()
-    copy_at = GLOBALS + 2048
+    copy_at = GLOBALS + 0x1800  # after runtime.allgs, as in a real binary
     memory.put(copy_at, memory.goroutine_array, 2, 2)
     process = memory.open()
     memory.add_goroutine("main.work")
