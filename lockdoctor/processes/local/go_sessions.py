@@ -156,7 +156,8 @@ class SessionReader:
 
     def _find_pointers(self, finder: WordFinder, contexts: Mapping[int, _Context]) -> Iterator[int]:
         """Yield each pointer outside the stacks, except the client's own to these contexts."""
-        for at, pointer, slot in search_memory(self._process, finder):
+        for at, pointer in search_memory(self._process, finder):
+            slot = self._heap.read_slot(at)
             if context := contexts.get(pointer):
                 if slot.start in context.client_objects:
                     continue
@@ -238,9 +239,10 @@ class SessionReader:
         """Yield a state for each Session, and for each ID that counts and is not on a stack."""
         process = self._process
         map_keys = {entry.key_address for entries in self._entries.values() for entry in entries}
-        for at, word, slot in search_memory(process, finder):
+        for at, word in search_memory(process, finder):
             if at in map_keys:
                 continue
+            slot = self._heap.read_slot(at)
             lease, is_new = LeaseId(word), slot.state is SlotState.NEW
             if state := self._judge_session(at - _ID_OFFSET, lease):
                 yield lease, state

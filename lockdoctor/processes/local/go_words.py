@@ -14,14 +14,14 @@ _REPLY_BYTES = 64
 """The slot of a LeaseKeepAliveResponse: its header, ID and TTL, and protobuf's unused fields."""
 
 
-def search_memory(process: GoProcess, finder: WordFinder) -> Iterator[tuple[int, int, Slot]]:
-    """Yield the address, value and slot of each match in writable memory."""
+def search_memory(process: GoProcess, finder: WordFinder) -> Iterator[tuple[int, int]]:
+    """Yield the address and value of each match in writable memory."""
     # A global variable with an initial value is in a mapping of the executable.
     for address, chunk in process.memory.chunks(process.memory.list_regions(with_files=True)):
         process.check_time()
         process.heap.refresh()  # a slot's state must be no older than its content
         for offset, word in finder.find(chunk):
-            yield address + offset, word, process.heap.read_slot(address + offset)
+            yield address + offset, word
 
 
 def search_stacks(process: GoProcess, finder: WordFinder) -> Iterator[int]:

@@ -1,14 +1,16 @@
 """Finds a text, or many 64-bit words, in a heap or a binary in one pass, at C speed."""
 
 from collections.abc import Iterable, Iterator
+from itertools import accumulate, compress, count
 from mmap import mmap
+from operator import add
 
 WORD_BYTES = 8
 
-_MAX_DIRECT_LOOKUPS = 256
-"""Looking up this many words takes about as long as applying one table to a chunk."""
+_MAX_DIRECT_LOOKUPS = 512
+"""Looking up this many words takes about as long as applying the tables to a chunk."""
 
-_NONZERO_TO_ONE = bytes([0] + [1] * 255)
+_NONZERO_TO_FULL = bytes([0] + [0xFF] * 255)
 
 
 def find_all(data: bytes | mmap, text: bytes, within: range | None = None) -> Iterator[int]:
@@ -23,9 +25,9 @@ class WordFinder:
     Finds aligned words that are alike in four bytes: lease IDs, or pointers into one heap.
 
     The IDs that one etcd member grants share their upper half, which is its member ID and its
-    start time. Each distinct upper half gets one bit of a byte. A table maps each of the upper
-    bytes to the bits of the halves that have it, and a word can match only if one bit survives
-    all four tables. This is a Bloom filter, applied to a whole chunk with bytes.translate.
+    start time. Each distinct upper half gets one bit of a byte. A table maps each byte after
+    the top one to the bits of the halves that have it, and a word can match only if one bit
+    survives all the tables. This is a Bloom filter, applied to a whole chunk with bytes.translate.
     `python -m tests.benchmarks.go_heap` measures it.
     """
 
@@ -36,32 +38,36 @@ class WordFinder:
         Args:
             are_pointers: Filter by the middle bytes, since all pointers into a heap start alike.
         """
-        self._words = {
-            word.to_bytes(WORD_BYTES, "little", signed=True): word
-            for word in words
-            if are_pointers or word >> 32 not in (0, -1)
-        }
-        positions = (4, 3, 2, 1) if are_pointers else (7, 6, 5, 4)
+        self._words = {word for word in words if are_pointers or word >> 32 not in (0, -1)}
+        self._top, *positions = (4, 3, 2) if are_pointers else (7, 6, 5, 4)
+        tops = {word >> 8 * self._top & 0xFF for word in self._words}
+        self._top_table = bytes(0xFF * (byte in tops) for byte in range(256))
         self._tables = [(position, bytearray(256)) for position in positions]
         # Neighbors share a bit, so that its tables stay sparse.
-        parts = sorted({tuple(word[position] for position in positions) for word in self._words})
+        parts = sorted({tuple(word >> 8 * at & 0xFF for at in positions) for word in self._words})
         for number, part in enumerate(parts):
             for byte, (_, table) in zip(part, self._tables, strict=True):
                 table[byte] |= 1 << number * 8 // len(parts)
 
     def find(self, chunk: bytes) -> Iterator[tuple[int, int]]:
         """Yield the offset and value of each aligned word that is one of the words."""
-        columns = (chunk[at::WORD_BYTES].translate(table) for at, table in self._tables)
-        bits = next(columns)
-        candidates = bits.translate(_NONZERO_TO_ONE)
-        # In most memory, the first byte alone rules out nearly every word.
-        if candidates.count(1) > _MAX_DIRECT_LOOKUPS:
-            mask = int.from_bytes(bits, "little")
-            for column in columns:
-                if not (mask := mask & int.from_bytes(column, "little")):
+        size = len(chunk) - len(chunk) % WORD_BYTES
+        tops = chunk[self._top : size : WORD_BYTES].translate(self._top_table)
+        # In most memory, this byte alone rules out every word, or all but one stretch of them.
+        if (first := tops.find(0xFF)) < 0:
+            return
+        stop = tops.rfind(0xFF) + 1
+        candidates, stretch = tops[first:stop], chunk[first * WORD_BYTES : stop * WORD_BYTES]
+        if candidates.count(0xFF) > _MAX_DIRECT_LOOKUPS:
+            mask = int.from_bytes(candidates, "little")
+            for at, table in self._tables:
+                mask &= int.from_bytes(stretch[at::WORD_BYTES].translate(table), "little")
+                if not mask:
                     return
-            candidates = mask.to_bytes(len(bits), "little").translate(_NONZERO_TO_ONE)
-        for index in find_all(candidates, b"\1"):
-            offset = index * WORD_BYTES
-            if word := self._words.get(chunk[offset : offset + WORD_BYTES]):
-                yield offset, word
+            candidates = mask.to_bytes(len(candidates), "little").translate(_NONZERO_TO_FULL)
+        # Millions of a heap's pointers can pass the filter, so no Python code runs for a miss.
+        *gaps, _ = candidates.split(b"\xff")
+        indexes = list(map(add, accumulate(map(len, gaps)), count()))
+        read_word = memoryview(stretch).cast("q").__getitem__
+        for index in compress(indexes, map(self._words.__contains__, map(read_word, indexes))):
+            yield (first + index) * WORD_BYTES, read_word(index)

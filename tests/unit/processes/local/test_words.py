@@ -17,9 +17,10 @@ def test_word_finder_agrees_with_a_plain_loop(leases, is_crowded, data):
     )
     words = data.draw(st.lists(st.sampled_from([0, *leases]) | near | IDS, max_size=60))
     if is_crowded:  # so many words have the right top byte that the other tables are applied
-        words += [leases[0] ^ 1 << 40] * 300
+        words += [leases[0] ^ 1 << 40] * 600
+    part_of_a_word = struct.pack("<q", leases[0])[: data.draw(st.integers(0, 7))]
 
-    matches = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words))
+    matches = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words) + part_of_a_word)
 
     assert list(matches) == [(8 * at, word) for at, word in enumerate(words) if word in leases]
 
@@ -35,7 +36,7 @@ def test_pointer_finder_agrees_with_a_plain_loop(offsets, heap, is_crowded, data
     near = st.integers(0, 47).map(lambda bit: pointers[0] ^ 1 << bit)
     words = data.draw(st.lists(st.sampled_from([0, *pointers]) | near, max_size=60))
     if is_crowded:
-        words += [pointers[0] ^ 1 << 20] * 300
+        words += [pointers[0] ^ 1 << 20] * 600
 
     matches = WordFinder(pointers, are_pointers=True).find(struct.pack(f"<{len(words)}q", *words))
 
