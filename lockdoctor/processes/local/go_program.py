@@ -146,10 +146,13 @@ class GoProgram:
             *itemgetter("fn", "link")(self._find_struct("link", "fn", "heap"))
         )
         self.channel_receivers = self._find_struct("recvq", "sendq")["recvq"].offset
-        self.session_done = self._find_session_done()
+        session = self._find_session()
+        self.session_done = session["donec"].offset if session else None
         """The offset of Session.donec; None unless the program has exactly one known Session."""
+        self.has_session_context = "ctx" in session
+        """Whether the program can have Session.Ctx, which client 3.6 added."""
 
-    def _find_session_done(self) -> int | None:
+    def _find_session(self) -> dict[str, Field]:
         # A Session of another shape would never be found, and so would always look dropped.
         def list_structs(name: str, start: Mapping[str, int]) -> list[dict[str, Field]]:
             return [
@@ -160,7 +163,7 @@ class GoProgram:
 
         sessions = list_structs("donec", _SESSION_START)
         is_known = len(sessions) == 1 and list_structs("leaseID", _OPTIONS_START)
-        return sessions[0]["donec"].offset if is_known else None
+        return sessions[0] if is_known else {}
 
     def _find_struct(self, *names: str) -> dict[str, Field]:
         """Return the first struct with these fields. A rare first name keeps the search short."""

@@ -46,9 +46,6 @@ _SESSION_GOROUTINE = "/concurrency.NewSession.func1"
 _ID_OFFSET = 16
 """The offset of Session.id. The word before it points to the session's options."""
 
-_DONE_OFFSET_WITHOUT_CTX = 32
-"""The offset of Session.donec before client 3.6, which added Session.Ctx."""
-
 _OPTIONS = struct.Struct("<qq")
 
 _TINY_BLOCK_BYTES = 16
@@ -127,12 +124,11 @@ class SessionReader:
         """Return the leases to whose channels, context and ID's blocks nothing points."""
         owners: dict[int, list[LeaseId]] = defaultdict(list)
         contexts: dict[int, _Context] = {}
-        has_context = self._process.program.session_done != _DONE_OFFSET_WITHOUT_CTX
         for lease in leases:
             if not (done := self._find_done(lease)):
                 continue
             targets = [done, *(self._blocks[lease] if lease in self._in_tiny_survivor else ())]
-            if has_context:
+            if self._process.program.has_session_context:
                 if not (context := self._find_context(lease)):
                     continue
                 contexts[context.address] = contexts[context.channel] = context

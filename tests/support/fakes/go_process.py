@@ -76,6 +76,7 @@ class FakeGoProgram:
         self.goroutine_self = 8 * GOROUTINE_FIELDS.index("self")
         self.deferred_call = Record.of(Field(0, 8), Field(8, 8))
         self.channel_receivers, self.session_done = 64, 32 if minor_version == 21 else 48
+        self.has_session_context = minor_version != 21
         self.globals = [range(GLOBALS, GLOBALS + 0x2000)]
         self._functions = []
 
@@ -247,21 +248,8 @@ class FakeKeepAlive:
         memory.put(self.goroutine.frames[-1], self.done)
         deadline = 1 << 63 | int(time.time() + 3600 + 2_682_288_000) << 30
         memory.put(self.entry, lease % (1 << 64), self.address)
-        memory.put(
-            self.address,
-            channels,
-            1,
-            1,
-            self._add_context(memory),
-            1,
-            1,
-            deadline,
-            5,
-            9,
-            deadline,
-            5,
-            9,
-        )
+        contexts, times = self._add_context(memory), (deadline, 5, 9) * 2
+        memory.put(self.address, channels, 1, 1, contexts, 1, 1, *times)
         memory.put(channels, self.channel)
         memory.put(self.channel + 24, 8)
         memory.put(self.channel + memory.program.channel_receivers, waiter)

@@ -132,12 +132,15 @@ def test_tested_release_has_the_offsets_of_its_type_descriptors(read, version, a
         8,
         48,
     )
+    assert program.has_session_context
 
 
 def test_session_of_an_older_client_is_smaller(read):
     session = {"client": 0, "opts": 8, "id": 16, "cancel": 24, "donec": 32}
 
-    assert read(GoProgram, make_binary(structs=(OPTIONS, session))).session_done == 32
+    program = read(GoProgram, make_binary(structs=(OPTIONS, session)))
+
+    assert (program.session_done, program.has_session_context) == (32, False)
 
 
 @pytest.mark.parametrize(
