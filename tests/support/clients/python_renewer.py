@@ -137,7 +137,9 @@ def wait(key: str) -> None:
     """Try the lock again and again, and keep a lease of its own alive meanwhile."""
     client = connect()
     lease = client.lease(TTL_S)
-    repeat(lease.id, lambda: (client.get(key), lease.refresh()))
+    # `get` would make an int of the holder's lease ID, and a look at that moment would rightly list
+    # this process as a candidate.
+    repeat(lease.id, lambda: (client.get_response(key), lease.refresh()))
 
 
 def write(key: str) -> None:
