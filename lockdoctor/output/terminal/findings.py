@@ -10,7 +10,7 @@ from rich.cells import cell_len, set_cell_size
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
 
-from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more
+from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, shorten_middle
 from lockdoctor.core.report.code_list import MAX_SCAN_PLACES
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.all_clear import describe_declared_jobs
@@ -63,6 +63,9 @@ _SACRIFICES = ("LEASE", "TTL", "LOG", "HOLDER", "TTL HISTORY", "USUAL")
 """The columns that a narrow table loses, in this order. Two of them have shorter stand-ins."""
 
 _STAND_INS = {"PID": "HOLDER", "HISTORY": "TTL HISTORY"}
+
+_PID_WIDTH = 36
+"""The most that PID shows of a holder without one, such as a process that an earlier run found."""
 
 _MORE = "`show LOCK` says more."
 
@@ -211,7 +214,9 @@ def _build_columns(rows: Sequence[_Row], directory: str) -> list[Column]:
         # "0 now, " would cost a narrow table a column.
         Column("WAITERS", [row.facts.waiters_text.removeprefix("0 now, ") for row in locks]),
         Column("HOLDER", [holder.name for holder in holders]),
-        Column("PID", [holder.pid or holder.name for holder in holders]),
+        Column(
+            "PID", [holder.pid or shorten_middle(holder.name, _PID_WIDTH) for holder in holders]
+        ),
         Column("LOG", list(logs)),
     ]
     filled = (

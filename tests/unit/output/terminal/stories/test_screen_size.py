@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.rows import LockRow
 from lockdoctor.output.status import Tone
@@ -58,6 +59,27 @@ def test_table_of_findings_cuts_neither_a_name_nor_a_lease(name_chars, width):
     assert re.search(rf"^(/l/)?{names[0]}\s", table, re.MULTILINE)
     assert ("LEASE" in table) is (f"{LEASE:x}" in table)
     assert max(map(len, table.splitlines())) <= width
+
+
+@pytest.mark.parametrize(
+    ("process", "host", "cell"),
+    [
+        ("orders (pid 4711)", "web-3", "orders (pid 4711) on web-3"),
+        (
+            "orders (pid 4711, pod shop/orders-7d9f8c6b5-x2k4q)",
+            "node-17.prod.example.com",
+            "orders (pid 4711",
+        ),
+    ],
+)
+def test_remembered_holder_fits_the_table(process, host, cell):
+    holds = [a_hold(name, waiters=2, lease_id=LEASE) for name in "ab"]
+    seen = SeenHolder(hold=holds[0].lock.holder.hold, process=process, host=host, seen_at=0)
+
+    _, table, *_ = page(scan_parts(a_report(*holds, seen_holders={LEASE: seen})), 80).split("\n\n")
+
+    assert cell in table
+    assert max(map(len, table.splitlines())) <= 80
 
 
 def test_map_continues_its_counts_on_a_second_line(incident):
