@@ -291,8 +291,17 @@ func runKitchen() {
 	go underOwnSession("/kitchen/locks/leader", hang)
 }
 
+// serveBurst leaves the client's map of keepalives with room for over 400. A read finds nothing
+// dropped if that map grows and a collection follows while it reads, and scenes collect all the time.
+func serveBurst() {
+	for i := 0; i < 250; i++ {
+		defer newSession().Close()
+	}
+}
+
 // runGateway leaks a session with each request until SIGUSR1. It also has a pool, and standbys.
 func runGateway() {
+	serveBurst()
 	sessions := make(chan *concurrency.Session, 4)
 	for i := 0; i < cap(sessions); i++ {
 		sessions <- label{"pool", pointer}.open(concurrency.WithTTL(15))
@@ -306,7 +315,9 @@ func runGateway() {
 			go func() {
 				timeout, cancel := context.WithTimeout(ctx, 10*time.Second)
 				defer cancel()
-				session := label{"request", dropped}.open(concurrency.WithTTL(15))
+				// Sessions that began a third of their TTL apart are renewed together, and a collection at
+				// that moment keeps all their IDs. With this TTL, each of the first 20 has its own moment.
+				session := label{"request", dropped}.open(concurrency.WithTTL(60))
 				if mutex := concurrency.NewMutex(session, "/gateway/lock"); mutex.Lock(timeout) == nil {
 					mutex.Unlock(ctx)
 				}
