@@ -22,7 +22,7 @@ def find_all(data: bytes | mmap, text: bytes, within: range | None = None) -> It
 
 class WordFinder:
     """
-    Finds aligned words that are alike in four bytes: lease IDs, or pointers into one heap.
+    Finds aligned words that are alike in some bytes: lease IDs, or pointers into one heap.
 
     The IDs that one etcd member grants share their upper half, which is its member ID and its
     start time. Each distinct upper half gets one bit of a byte. A table maps each byte after
