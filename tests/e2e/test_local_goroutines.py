@@ -13,9 +13,10 @@ import pytest
 
 from lockdoctor.core.evidence.holder_state import HeldMutex, HolderFact
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.processes.local import go_holders, procfs
-from lockdoctor.processes.local.go_process import GoProcess
-from lockdoctor.processes.local.go_program import GoProgram
+from lockdoctor.processes.local import procfs
+from lockdoctor.processes.local.go import holders
+from lockdoctor.processes.local.go.process import GoProcess
+from lockdoctor.processes.local.go.program import GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.runtime.system import PROC
 from tests.support.etcd.servers import EtcdServer
@@ -159,7 +160,7 @@ def summarize(found, mutex):
 
 def test_two_reads_tell_leaks_hangs_and_jobs_apart(activities, monkeypatch):
     program, mutexes = activities
-    monkeypatch.setattr(go_holders, "MIN_SHOWN_WAIT_S", 1.0)
+    monkeypatch.setattr(holders, "MIN_SHOWN_WAIT_S", 1.0)
     started_at = time.monotonic()
     program.mark_goroutines(list(mutexes.values()))
     program.wait_for_collections(4)

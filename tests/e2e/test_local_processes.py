@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.processes.local.go_layouts import find_map_value_offset
-from lockdoctor.processes.local.go_memory import find_kept_alive
+from lockdoctor.processes.local.go.keepalives import find_kept_alive
+from lockdoctor.processes.local.go.layouts import find_map_value_offset
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.procfs import read_go_functions
 from lockdoctor.processes.pprof.pprof_parser import parse_dump

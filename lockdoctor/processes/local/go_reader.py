@@ -11,12 +11,12 @@ from lockdoctor.core.evidence.process_data import LocalProcess, ProcessId, Sessi
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local import procfs
-from lockdoctor.processes.local.go_holders import HolderFinder, Workers, read_workers
-from lockdoctor.processes.local.go_memory import MapEntry
-from lockdoctor.processes.local.go_process import GoProcess
-from lockdoctor.processes.local.go_program import GoProgram
-from lockdoctor.processes.local.go_references import find_keys_without_text
-from lockdoctor.processes.local.go_sessions import SessionReader
+from lockdoctor.processes.local.go.holders import HolderFinder, Workers, read_workers
+from lockdoctor.processes.local.go.keepalives import MapEntry
+from lockdoctor.processes.local.go.process import GoProcess
+from lockdoctor.processes.local.go.program import GoProgram
+from lockdoctor.processes.local.go.references import find_keys_without_text
+from lockdoctor.processes.local.go.sessions import SessionReader
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.runtime.system import PROC
 

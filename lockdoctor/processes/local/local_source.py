@@ -22,10 +22,11 @@ from lockdoctor.core.formatting import count, duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
-from lockdoctor.processes.local import go_binary, procfs
+from lockdoctor.processes.local import procfs
 from lockdoctor.processes.local.connections import Socket, find_clients
-from lockdoctor.processes.local.go_layouts import find_map_value_offset
-from lockdoctor.processes.local.go_memory import MapEntry, find_kept_alive
+from lockdoctor.processes.local.go import binary as go_binary
+from lockdoctor.processes.local.go.keepalives import MapEntry, find_kept_alive
+from lockdoctor.processes.local.go.layouts import find_map_value_offset
 from lockdoctor.processes.local.go_reader import GoReader
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.python_memory import find_live_ints

@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from lockdoctor.core.evidence.process_data import Frame, Listener, LocalProcess
-from lockdoctor.processes.local import containers, go_binary
+from lockdoctor.processes.local import containers
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
-from lockdoctor.processes.local.go_functions import list_functions
+from lockdoctor.processes.local.go import binary as go_binary
+from lockdoctor.processes.local.go.functions import list_functions
 from lockdoctor.processes.local.liveness import read_process_id
 from lockdoctor.processes.local.logs import find_logs
 from lockdoctor.processes.local.script_name import find_script_name, language_of_program

@@ -6,11 +6,11 @@ import time
 from collections import defaultdict
 
 from lockdoctor.core.evidence.process_data import Frame
-from lockdoctor.processes.local.go_binary import Field
-from lockdoctor.processes.local.go_functions import FramePointers
-from lockdoctor.processes.local.go_heap import ARENA_BYTES, PAGE_BYTES, SlotState
-from lockdoctor.processes.local.go_process import GoProcess, Status
-from lockdoctor.processes.local.go_program import Call, Record
+from lockdoctor.processes.local.go.binary import Field
+from lockdoctor.processes.local.go.functions import FramePointers
+from lockdoctor.processes.local.go.heap import ARENA_BYTES, PAGE_BYTES, SlotState
+from lockdoctor.processes.local.go.process import GoProcess, Status
+from lockdoctor.processes.local.go.program import Call, Record
 from lockdoctor.processes.local.memory import ProcessMemory
 
 HEAP = 0xC0_0000_0000

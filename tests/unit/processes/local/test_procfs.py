@@ -10,9 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.processes.local import go_binary, local_source
+from lockdoctor.processes.local import local_source
 from lockdoctor.processes.local.connections import Socket
-from lockdoctor.processes.local.go_functions import list_functions
+from lockdoctor.processes.local.go import binary as go_binary
+from lockdoctor.processes.local.go.functions import list_functions
 from lockdoctor.processes.local.local_source import LocalProcesses, cluster_addresses
 from lockdoctor.processes.local.procfs import parse_cgroup, parse_tcp_row
 

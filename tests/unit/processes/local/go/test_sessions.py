@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import SlotState
-from lockdoctor.processes.local.go_memory import find_kept_alive
-from lockdoctor.processes.local.go_process import Status
-from lockdoctor.processes.local.go_sessions import SessionReader
+from lockdoctor.processes.local.go.heap import SlotState
+from lockdoctor.processes.local.go.keepalives import find_kept_alive
+from lockdoctor.processes.local.go.process import Status
+from lockdoctor.processes.local.go.sessions import SessionReader
 from tests.support.fakes.go_process import (
     CLIENT,
     CONTEXT_TYPE,

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import PAGE_BYTES, Slot, SlotState
+from lockdoctor.processes.local.go.heap import PAGE_BYTES, Slot, SlotState
 from tests.support.fakes.go_process import (
     GENERATION,
     GLOBALS,

@@ -13,8 +13,8 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import ARENA_BYTES, GoHeap, Slot
-from lockdoctor.processes.local.go_program import Call, GoProgram
+from lockdoctor.processes.local.go.heap import ARENA_BYTES, GoHeap, Slot
+from lockdoctor.processes.local.go.program import Call, GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.words import WORD_BYTES
 from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE

@@ -27,10 +27,10 @@ from typing import NamedTuple
 from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import ARENA_BYTES, Slot, SlotState
-from lockdoctor.processes.local.go_memory import MapEntry, count_readers
-from lockdoctor.processes.local.go_process import GoProcess, Goroutine
-from lockdoctor.processes.local.go_words import (
+from lockdoctor.processes.local.go.heap import ARENA_BYTES, Slot, SlotState
+from lockdoctor.processes.local.go.keepalives import MapEntry, count_readers
+from lockdoctor.processes.local.go.process import GoProcess, Goroutine
+from lockdoctor.processes.local.go.words import (
     is_new_reply,
     is_pointer,
     may_be_in_use,

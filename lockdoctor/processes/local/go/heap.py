@@ -16,7 +16,7 @@ from enum import Enum, auto
 from typing import NamedTuple, Self
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_program import GoProgram
+from lockdoctor.processes.local.go.program import GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.words import WORD_BYTES
 

@@ -3,7 +3,7 @@
 import pytest
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import PAGE_BYTES, SlotState
+from lockdoctor.processes.local.go.heap import PAGE_BYTES, SlotState
 from tests.support.fakes.go_process import FRAME_BYTES, GLOBALS, FakeGoMemory
 
 RUNNING = 2

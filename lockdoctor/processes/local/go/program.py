@@ -10,9 +10,9 @@ from typing import BinaryIO, NamedTuple, Self
 from lockdoctor.core.evidence.go_names import DEPENDENCY
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local import go_layouts
-from lockdoctor.processes.local.go_binary import DAMAGE_ERRORS, Field, GoImage, read_build
-from lockdoctor.processes.local.go_functions import FramePointers, FunctionTable
+from lockdoctor.processes.local.go import layouts
+from lockdoctor.processes.local.go.binary import DAMAGE_ERRORS, Field, GoImage, read_build
+from lockdoctor.processes.local.go.functions import FramePointers, FunctionTable
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.words import WORD_BYTES
 from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
@@ -76,8 +76,8 @@ class GoProgram:
             ProcessReadError: The build is not tested, or something is missing. The message says so.
         """
         build = read_build(file)
-        go_layouts.require_tested(build)
-        self.arena_spans = go_layouts.find_arena_spans_offset(build)
+        layouts.require_tested(build)
+        self.arena_spans = layouts.find_arena_spans_offset(build)
         self._own_roots = {"main", *(module.partition("/")[0] for module in build.modules)}
         self.describe_call = cache(self._describe_call)
         self.find_pointers = cache(self._find_pointers)
@@ -125,7 +125,7 @@ class GoProgram:
         span = self._find_struct("freeindex", "allocBits")
         names = "startAddr npages freeindex nelems allocBits sweepgen allocCount spanclass state"
         self.span = Record.of(*(span[name] for name in (*names.split(), "elemsize")))
-        """Reads go_heap's _Span from an mspan."""
+        """Reads heap.py's _Span from an mspan."""
         g, saved = self._find_struct("atomicstatus", "goid"), self._find_struct("ctxt", "lr", "bp")
 
         def word_in(name: str, offset: int) -> Field:
@@ -139,7 +139,7 @@ class GoProgram:
             *(word_in("sched", saved[name].offset) for name in ("pc", "sp")),
             *(word_in("stack", offset) for offset in (0, WORD_BYTES)),
         )
-        """Reads go_process's Goroutine from a g."""
+        """Reads process.py's Goroutine from a g."""
         self.goroutine_self = g["sched"].offset + saved["g"].offset
         """Where a g that has run points to itself."""
         self.deferred_call = Record.of(

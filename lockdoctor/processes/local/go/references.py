@@ -12,9 +12,9 @@ from itertools import pairwise
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import ARENA_BYTES, SlotState
-from lockdoctor.processes.local.go_process import GoProcess, Stack
-from lockdoctor.processes.local.go_sessions import SWAPPED, are_options
+from lockdoctor.processes.local.go.heap import ARENA_BYTES, SlotState
+from lockdoctor.processes.local.go.process import GoProcess, Stack
+from lockdoctor.processes.local.go.sessions import SWAPPED, are_options
 from lockdoctor.processes.local.words import WORD_BYTES, find_all
 
 MAX_HOPS = 2

@@ -18,8 +18,8 @@ from lockdoctor.core.evidence.holder_state import (
     HolderState,
 )
 from lockdoctor.core.evidence.process_data import Frame
-from lockdoctor.processes.local.go_process import GoProcess, Goroutine
-from lockdoctor.processes.local.go_references import References, Target
+from lockdoctor.processes.local.go.process import GoProcess, Goroutine
+from lockdoctor.processes.local.go.references import References, Target
 from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
 
 MAX_BACKDATING_S = 120.0

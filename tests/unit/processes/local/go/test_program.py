@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_functions import list_functions
-from lockdoctor.processes.local.go_layouts import find_map_value_offset
-from lockdoctor.processes.local.go_program import GoProgram
+from lockdoctor.processes.local.go.functions import list_functions
+from lockdoctor.processes.local.go.layouts import find_map_value_offset
+from lockdoctor.processes.local.go.program import GoProgram
 
 ARM64 = 183
 LOAD_ADDRESS, TEXT = 0x40_0000, 0x80_0000

@@ -14,7 +14,7 @@ from typing import BinaryIO, NamedTuple, Self
 
 from lockdoctor.core.evidence.go_names import TYPE_ARGUMENTS
 from lockdoctor.core.evidence.process_data import Frame
-from lockdoctor.processes.local.go_binary import DAMAGE_ERRORS, GoImage
+from lockdoctor.processes.local.go.binary import DAMAGE_ERRORS, GoImage
 from lockdoctor.processes.local.words import WORD_BYTES, find_all
 
 _TABLE_MAGIC = b"\xf1\xff\xff\xff\0\0"

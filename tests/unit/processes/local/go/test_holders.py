@@ -7,10 +7,10 @@ from hypothesis import strategies as st
 from lockdoctor.core.evidence.holder_state import MIN_HANG_S, HeldMutex, HolderFact
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go_heap import SlotState
-from lockdoctor.processes.local.go_holders import HolderFinder, Worker, Workers, read_workers
-from lockdoctor.processes.local.go_process import Goroutine, Status
-from lockdoctor.processes.local.go_references import KeyTexts, find_keys_without_text
+from lockdoctor.processes.local.go.heap import SlotState
+from lockdoctor.processes.local.go.holders import HolderFinder, Worker, Workers, read_workers
+from lockdoctor.processes.local.go.process import Goroutine, Status
+from lockdoctor.processes.local.go.references import KeyTexts, find_keys_without_text
 from tests.support.fakes.go_process import CLIENT, FakeGoMemory
 
 LEASE = 0x694D_A2AF_2190_1807

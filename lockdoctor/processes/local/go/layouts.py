@@ -4,7 +4,7 @@ from typing import BinaryIO
 
 from lockdoctor.core.formatting import safe
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local import go_binary
+from lockdoctor.processes.local.go import binary
 
 # Add a release only after tests/e2e/test_local_{sessions,goroutines}.py have passed with it.
 TESTED_VERSIONS = range(21, 28)
@@ -17,7 +17,7 @@ _LAST_WITH_ARENA_BITMAP = 21
 _FIRST_WITH_SPLIT_GROUPS = 28
 
 
-def require_tested(build: go_binary.GoBuild) -> None:
+def require_tested(build: binary.GoBuild) -> None:
     """Raise a ProcessReadError that names the cause, unless such a build was tested."""
     if not build.is_amd64:
         raise ProcessReadError("only programs for amd64 can be read")
@@ -29,7 +29,7 @@ def require_tested(build: go_binary.GoBuild) -> None:
         raise ProcessReadError(f"it was built with GOEXPERIMENT={safe(','.join(unknown))}")
 
 
-def find_arena_spans_offset(build: go_binary.GoBuild) -> int:
+def find_arena_spans_offset(build: binary.GoBuild) -> int:
     """Return the offset of heapArena.spans in runtime/mheap.go, which has no type descriptor."""
     return 0x104000 if build.minor_version <= _LAST_WITH_ARENA_BITMAP else 0
 
@@ -41,9 +41,9 @@ def find_map_value_offset(file: BinaryIO) -> int:
     A map stores its entries in groups of eight. From Go 1.24 to 1.27, each value follows its key.
     Before and after, the eight keys come first. The wrong offset can lead to another key's value.
     """
-    build = go_binary.read_build(file)
+    build = binary.read_build(file)
     has_split_groups = "mapsplitgroup" in build.experiments or (
         build.minor_version >= _FIRST_WITH_SPLIT_GROUPS
         and "nomapsplitgroup" not in build.experiments
     )
-    return 64 if has_split_groups or go_binary.has_function(file, go_binary.BUCKET_MAP) else 8
+    return 64 if has_split_groups or binary.has_function(file, binary.BUCKET_MAP) else 8

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.processes.local.go_memory import MapEntry, find_kept_alive
+from lockdoctor.processes.local.go.keepalives import MapEntry, find_kept_alive
 from lockdoctor.processes.local.memory import ProcessMemory
 
 BASE = 0xC000000000

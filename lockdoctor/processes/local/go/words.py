@@ -3,8 +3,8 @@
 import re
 from collections.abc import Iterator
 
-from lockdoctor.processes.local.go_heap import Slot, SlotState
-from lockdoctor.processes.local.go_process import GoProcess, Stack
+from lockdoctor.processes.local.go.heap import Slot, SlotState
+from lockdoctor.processes.local.go.process import GoProcess, Stack
 from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
 
 _TEXT = re.compile(rb"[ -~][ -~\0]*")
