@@ -14,8 +14,10 @@ CHUNK_BYTES = 1 << 18
 PAGEMAP_BYTES = 1 << 28
 """Bytes of address space whose page table entries are read at a time."""
 
-_HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[(?:heap|anon:)[^\n]*)?$")
-"""A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
+_HEAP = re.compile(
+    rb"(\w+)-(\w+) (?:rw-p \S+ \S+ 0 *(?:\[(?:heap|anon:).*)?$|rw-s .* /memfd:java_heap)"
+)
+"""A private anonymous mapping in /proc/PID/maps, which Go 1.25 and later name, or ZGC's heap."""
 
 _WRITABLE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p ([0-9a-f]+) ")
 """Any private writable mapping, including the global variables of the executable."""
@@ -48,6 +50,16 @@ class ProcessMemory:
         """Return whether the process's monotonic clock is ours. A time namespace shifts it."""
         own, other = (path / "ns" / "time" for path in (PROC / "self", self._directory))
         return not own.exists() or own.samefile(other)
+
+    def measure_heap_bytes(self) -> int:
+        """Return how much a search of the heap reads."""
+        return self._read_status_bytes("RssAnon")
+
+    def _read_status_bytes(self, name: str) -> int:
+        match = re.search(
+            rf"\n{name}:\s*(\d+) kB".encode(), (self._directory / "status").read_bytes()
+        )
+        return int(match[1]) << 10 if match else 0
 
     def close(self) -> None:
         """Close the memory file."""
@@ -126,6 +138,9 @@ class ProcessMemory:
                     pagemap.fileno(), pages * _ENTRY_BYTES, base // page * _ENTRY_BYTES
                 )
                 flags = entries[_ENTRY_BYTES - 1 :: _ENTRY_BYTES]
+                # Without any swapped memory, the kernel is only moving the page. A read waits.
+                if _SWAPPED.search(flags) and not self._read_status_bytes("VmSwap"):
+                    flags = _SWAPPED.sub(lambda run: b"\x80" * len(run[0]), flags)
                 self.skipped += (
                     range(base + run.start() * page, base + run.end() * page)
                     for run in _SWAPPED.finditer(flags)
