@@ -26,7 +26,11 @@ BUILDS = {
         {"CGO_ENABLED": "1"},
     ),
     "-race": (("-race",), {"CGO_ENABLED": "1"}),
-    "nodwarf5": ((), {"GOEXPERIMENT": "nodwarf5"}),
+    "Fedora's experiment": ((), {"GOEXPERIMENT": "nodwarf5"}),
+    "the older collector, and other experiments": (
+        (),
+        {"GOEXPERIMENT": "nogreenteagc,norandomizedheapbase64,mapsplitgroup,newinliner,fieldtrack"},
+    ),
 }
 """The flags and the environment of `go build`."""
 

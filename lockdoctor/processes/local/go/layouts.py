@@ -1,5 +1,6 @@
 """Which builds of Go lockdoctor reads, and the layouts that their binaries do not describe."""
 
+import re
 from typing import BinaryIO
 
 from lockdoctor.core.formatting import safe
@@ -10,10 +11,14 @@ from lockdoctor.processes.local.go import binary
 TESTED_VERSIONS = range(21, 28)
 """The minor versions: 27 is Go 1.27."""
 
-_HARMLESS_EXPERIMENTS = frozenset({"nodwarf5"})
-"""Fedora's Go has this one, which changes only debug data. Others may change the collector."""
+_UNREADABLE = re.compile(r"(no)?(allocheaders|arenas|regabi\w*|runtimefreegc|staticlockranking)")
+"""
+The experiments of those versions that change the heap or the frames in ways that we cannot read.
 
-_LAST_WITH_ARENA_BITMAP = 21
+Builds by Bazel, Fedora and FIPS vendors have others. Source: internal/goexperiment/flags.go.
+"""
+
+LAST_WITH_LISTED_DEFERS = _LAST_WITH_ARENA_BITMAP = 21
 _FIRST_WITH_SPLIT_GROUPS = 28
 
 
@@ -25,7 +30,7 @@ def require_tested(build: binary.GoBuild) -> None:
         version = f"Go 1.{build.minor_version}" if build.minor_version else "an unknown Go"
         tested = f"1.{TESTED_VERSIONS[0]} to 1.{TESTED_VERSIONS[-1]}"
         raise ProcessReadError(f"it was built with {version}, and only {tested} can be read")
-    if unknown := sorted(build.experiments - _HARMLESS_EXPERIMENTS):
+    if unknown := sorted(filter(_UNREADABLE.fullmatch, build.experiments)):
         raise ProcessReadError(f"it was built with GOEXPERIMENT={safe(','.join(unknown))}")
 
 

@@ -28,11 +28,13 @@ RUNTIME = (
     "startAddr npages freeindex nelems allocBits sweepgen allocCount spanclass state elemsize",
     (
         "goid parentGoid atomicstatus startpc trackingSeq waitsince _defer syscallpc syscallsp"
-        " sched sched_pc stack"
+        " sched sched_pc stack timer waiting"
     ),
     "sp pc g ctxt lr bp",
     "heap fn link",
     "qcount recvq sendq",
+    "when period seq",
+    "c waitlink isSelect",
 )
 """The fields of the runtime's structs. Each takes a word here."""
 FUNCTIONS = ("runtime.deferreturn", "main.work")
@@ -122,7 +124,13 @@ def read(tmp_path):
 
 @pytest.mark.parametrize(
     ("version", "arena_spans"),
-    [("go1.21.13", 0x104000), ("go1.25rc1", 0), ("go1.27.5", 0), ("go1.25.1 X:nodwarf5", 0)],
+    [
+        ("go1.21.13", 0x104000),
+        ("go1.25rc1", 0),
+        ("go1.27.5", 0),
+        ("go1.25.1 X:nodwarf5", 0),
+        ("go1.24.4 X:nocoverageredesign", 0),
+    ],
 )
 def test_tested_release_has_the_offsets_of_its_type_descriptors(read, version, arena_spans):
     program = read(GoProgram, make_binary(version))
@@ -150,8 +158,9 @@ def test_session_of_an_older_client_is_smaller(read):
         ({"version": "go1.28rc1"}, "Go 1.28,"),
         ({"version": "go1.270"}, "Go 1.270,"),
         ({"version": "unknown"}, "an unknown Go"),
-        ({"version": "go1.25.1 X:nodwarf5,greenteagc"}, "GOEXPERIMENT=greenteagc$"),
-        ({"version": "go1.27.5-X:\x1b[2J"}, r"GOEXPERIMENT=\\"),
+        ({"version": "go1.25.1 X:nodwarf5,arenas"}, "GOEXPERIMENT=arenas$"),
+        ({"version": "go1.22.9 X:noallocheaders"}, "GOEXPERIMENT=noallocheaders$"),
+        ({"version": "go1.27.5-X:runtimefreegc"}, "GOEXPERIMENT=runtimefreegc$"),
         ({"machine": ARM64}, "amd64"),
         ({"runtime": RUNTIME[1:]}, "usual tables"),
         ({"runtime": RUNTIME[:-1]}, "usual tables"),
