@@ -5,12 +5,13 @@ Those are facts beside the verdicts, and change none. Healthy leaders and regist
 sessions too, so only the holders of mutexes and the keyless leases get them.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Container, Iterable, Mapping
 
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.held_mutexes import find_mutex_key
+from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.evidence.holder_state import HeldMutex, HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import LocalProcess, SessionCreator, SessionState
 from lockdoctor.core.evidence.processes import SessionDropped
@@ -18,12 +19,15 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport, SessionReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.memory_rules import list_droppers
 
 
 class SessionStates:
     """The state of each lease's Session, across the processes of --pid and --local."""
 
-    def __init__(self, processes: Iterable[LocalProcess]) -> None:
+    def __init__(self, processes: Iterable[LocalProcess], gaps: Iterable[CoverageGap] = ()) -> None:
+        """`gaps` are those of the search. After a failure, any process may have any lease."""
+        self._has_failed = any(gap.is_failure for gap in gaps)
         self._owners: dict[LeaseId, list[LocalProcess]] = defaultdict(list)
         for process in processes:
             for lease_id in () if process.is_proxy else process.leases:
@@ -32,7 +36,10 @@ class SessionStates:
     def find(self, lease_id: LeaseId) -> SessionState:
         """Return a lease's state. Of two processes that share it, either can still close it."""
         owners = self._owners.get(lease_id, ())
-        return SessionState.combine(owner.get_session_state(lease_id) for owner in owners)
+        state = SessionState.combine(owner.get_session_state(lease_id) for owner in owners)
+        is_cut_short = self._has_failed or any(owner.is_cut_short for owner in owners)
+        is_final = state in {SessionState.KEPT, SessionState.DROPPED}
+        return SessionState.UNREAD if is_cut_short and not is_final else state
 
     def drop_disproven(
         self, creators: Mapping[LeaseId, SessionCreator]
@@ -46,25 +53,24 @@ class SessionStates:
         return {
             lease_id: creator
             for lease_id, creator in creators.items()
-            if not (creator.has_ended and self.find(lease_id) is SessionState.KEPT)
+            if not (creator.has_ended and self.find(lease_id).may_have_survived)
         }
 
     def add_to(
         self, report: Report, mutexes: Iterable[HeldMutex], holders: Mapping[bytes, HolderState]
     ) -> Report:
         """Return the report with the states, and with evidence for the dropped sessions."""
-        if not (holders or any(owner.sessions for own in self._owners.values() for owner in own)):
+        if not (self._owners or self._has_failed):
             return report
         reused = {mutex.key for mutex in mutexes if mutex.is_session_reused}
-        keyless = [session.trace.lease_id for session in report.sessions]
+        report = replace(report, sessions=tuple(map(self._add_to_session, report.sessions)))
         # A growing leak's verdict lists only its newest leases, which no collection has seen yet.
-        dropped = self._describe_dropped(keyless)
+        dropped = list_droppers(report, report.dropped_sessions)
         return replace(
             report,
             lock_groups=tuple(
                 self._add_to_lock(lock, reused, holders) for lock in report.all_locks
             ),
-            sessions=tuple(map(self._add_to_session, report.sessions)),
             session_verdicts=tuple(
                 verdict.with_evidence(*dropped) if verdict.kind in SESSION_LEAKS else verdict
                 for verdict in report.session_verdicts
@@ -78,41 +84,36 @@ class SessionStates:
         if key is None or report.is_released or report.is_presumed_leader:
             return report
         lease_id = key.lease_id
-        dropped = self._describe_dropped([lease_id], holds_lock=True)
+        owners, state = self._owners.get(lease_id, ()), holders.get(key.key)
+        session_state = self.find(lease_id)
+        if session_state is SessionState.NOT_KNOWN and any(o.has_never_collected for o in owners):
+            session_state = SessionState.TOO_NEW
+        if session_state is SessionState.DROPPED:
+            state = HolderState(fact=HolderFact.SESSION_DROPPED)
+        elif state and state.is_probable_leak and len(owners) > 1:  # the other one may unlock
+            state = None
+        is_dropped = state is not None and state.fact is HolderFact.SESSION_DROPPED
+        dropped = [SessionDropped(o.name, o.pid, holds_lock=True) for o in owners if is_dropped]
 
         def extend(verdict: Verdict) -> Verdict:
             # All locks of a cycle share its verdict, in which "the Session" could be any of theirs.
             is_own = lease_id in verdict.leases and verdict.kind is not VerdictKind.DEADLOCK
             return verdict.with_evidence(*dropped) if dropped and is_own else verdict
 
-        verdicts = tuple(map(extend, report.verdicts))
-        # A leader waits for life, and need not keep its Mutex.
-        may_lead = report.has_leader_name and not report.is_declared_job
-        state = None if may_lead else holders.get(key.key)
         return replace(
             report,
-            session_state=self.find(lease_id),
+            session_state=session_state,
             is_session_reused=key.key in reused,
-            holder_state=HolderState(fact=HolderFact.SESSION_DROPPED) if dropped else state,
-            verdicts=verdicts,
+            holder_state=state,
+            verdicts=tuple(map(extend, report.verdicts)),
         )
 
     def _add_to_session(self, session: SessionReport) -> SessionReport:
         lease_id = session.trace.lease_id
-        verdict = session.verdict.with_evidence(*self._describe_dropped([lease_id]))
-        return replace(session, session_state=self.find(lease_id), verdict=verdict)
-
-    def _describe_dropped(
-        self, leases: Sequence[LeaseId], *, holds_lock: bool = False
-    ) -> list[SessionDropped]:
-        """Return evidence for each process that has dropped any of these leases' sessions."""
-        counts = Counter(
-            (owner.name, owner.pid)
-            for lease_id in leases
-            if self.find(lease_id) is SessionState.DROPPED
-            for owner in self._owners[lease_id]
-        )
-        return [
-            SessionDropped(name, pid, session_count, holds_lock)
-            for (name, pid), session_count in counts.most_common()
-        ]
+        state = self.find(lease_id)
+        # A program that has put a key on the lease meanwhile has its ID, in a form that we miss.
+        if state is SessionState.DROPPED and session.was_in_use:
+            state = SessionState.ID_KEPT
+        owners = self._owners[lease_id] if state is SessionState.DROPPED else ()
+        verdict = session.verdict.with_evidence(*(SessionDropped(o.name, o.pid) for o in owners))
+        return replace(session, session_state=state, verdict=verdict)

@@ -118,10 +118,13 @@ class ProcessSource(Protocol):
 class LeaseSearch(Protocol):
     """A source that runs after the scan, and searches processes for the leases that it found."""
 
-    async def search(self, leases: Collection[LeaseId], client_urls: Sequence[str]) -> ProcessData:
+    async def search(
+        self, leases: Collection[LeaseId], client_urls: Sequence[str], members: Collection[int] = ()
+    ) -> ProcessData:
         """
         Search for the leases. An unreadable process is returned as a coverage gap, never raised.
 
         Args:
             client_urls: The URLs that the cluster's members advertise.
+            members: Search instead for any lease whose ID begins like those of these members.
         """

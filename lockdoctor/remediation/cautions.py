@@ -8,7 +8,6 @@ true of every client, and the manual says what particular ones do.
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.formatting import brief_name, count, display_name, duration
 from lockdoctor.core.locks.actions import Action
@@ -168,7 +167,7 @@ def _find_caution(hold: ApprovedHold) -> str:
         return LOOKS_DROPPED
     if state.is_possible_hang:
         return "A slow job looks the same as a hang."
-    return "A healthy job runs, but so does a retry loop." if state.fact is HolderFact.RAN else ""
+    return "A healthy job runs, but so does a retry loop." if state.is_running else ""
 
 
 def _describe_own_waiters(target: Target) -> str:

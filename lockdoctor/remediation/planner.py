@@ -34,7 +34,6 @@ from lockdoctor.output.messages.groups import group_locks
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     describe_source_gaps,
-    is_source_gap,
 )
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.messages.situations import Situation
@@ -124,7 +123,7 @@ async def plan_revocation(
         coverage_gaps=tuple(
             gap
             for gap in report.coverage_gaps
-            if gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap)
+            if gap.why is not CoverageGapReason.NOT_REQUESTED and not gap.is_of_source
         ),
         alarms=alarms,
         empty_prefixes=report.empty_prefixes,

@@ -178,7 +178,7 @@ class Dialog:
         if not any(target.approved_holds for target in targets):
             yield from self._say(heading, *effects)
             if first.is_dropped:
-                yield _wrap("A healthy worker that keeps only the ID's text would fail.")
+                yield _wrap("A healthy worker that keeps the ID only in another form would fail.")
                 yield from list_logs(first)
             return
         yield _wrap(heading)
@@ -246,14 +246,14 @@ def _count_lines(text: str) -> int:
 
 
 def _wrap(text: str, label: str = "", width: int | None = None) -> str:
-    return textwrap.fill(
-        text,
+    wrapper = textwrap.TextWrapper(
         width or terminal_width(),
         initial_indent=label,
         subsequent_indent=" " * len(label),
         break_long_words=False,
         break_on_hyphens=False,
     )
+    return "\n".join(map(wrapper.fill, text.splitlines()))
 
 
 def _build_heading(targets: Sequence[Target]) -> str:

@@ -53,7 +53,9 @@ def show_exit_status(report: Report, *, by_signal: bool) -> ExitStatus:
         return ExitStatus.INTERRUPTED
     if report.findings or report.cluster.alarms:
         return ExitStatus.FINDINGS
-    return ExitStatus.NOTHING_FOUND if report.interrupted is None else ExitStatus.NOT_EXAMINED
+    is_cut_short = any(gap.is_failure and gap.is_of_source for gap in report.coverage_gaps)
+    is_whole = report.interrupted is None and not is_cut_short
+    return ExitStatus.NOTHING_FOUND if is_whole else ExitStatus.NOT_EXAMINED
 
 
 def error_exit_status(error: Exception) -> ExitStatus:

@@ -104,3 +104,45 @@ def test_printed_steps_end_the_dropped_sessions_and_nothing_else(
     assert working == (POOL + 1, POOL)
     assert {lock["name"] for lock in after["locks"]} == {JOB, LEADER}
     assert len(after["sessions"]) == 2 * POOL
+
+
+def test_team_that_may_not_list_leases_ends_its_own_dropped_sessions(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("ETCDCTL_PASSWORD", "secret")
+    program = str(build("bakery"))
+    with EtcdServer(tmp_path / "etcd", binary=build("etcd-3.7")) as server:
+
+        def as_root(line):
+            flags = [f"--endpoints={server.endpoint}", "--user=root"]
+            return subprocess.check_output([find_etcdctl(), *flags, *line.split()], text=True)
+
+        for name in ("root", "bakers"):
+            as_root(f"user add {name}:secret")
+            as_root(f"role add {name}")
+            as_root(f"user grant-role {name} {name}")
+        for prefix in ("/bakery/", "/pantry/"):
+            as_root(f"role grant-permission bakers readwrite --prefix {prefix}")
+        as_root("auth enable")
+        as_root(f"put /dairy/leader x --lease={as_root('lease grant 600').split()[1]}")
+        command = [program, server.endpoint, "leaky", "bakers", "secret"]
+        with LockClientProcess(command, read=json.loads) as leaky:
+            pid = leaky.wait_for("ready")[0]["pid"]
+            flags = (f"--endpoints={server.endpoint}", "--user=bakers", "--history=h.sqlite3")
+            before = len(as_root("lease list").splitlines())
+
+            blind = run_in_process(["scan", "/pantry/", *flags], COLUMNS="200")
+            screen = run_in_process(["scan", "/pantry/", "--local", *flags], COLUMNS="200")
+            script = run_in_process(
+                ["revoke", "--sessions", f"--pid={pid}", "--yes", "--force", *flags]
+            )
+            assert len(as_root("lease list").splitlines()) == before
+            (step,) = revoke_steps(screen["stdout"])
+            questions = follow_step(step, LEAKED_SESSIONS)
+
+            assert len(as_root("lease list").splitlines()) == before - LEAKED_SESSIONS
+            assert read_state(leaky)["working"] == POOL + 1
+
+    assert "(--local), and ended at a prompt" in blind["stdout"]
+    assert "session leak" in screen["stdout"].splitlines()[0], screen
+    assert "--sessions needs the list of leases" in script["stderr"]
+    assert len(questions) == 1

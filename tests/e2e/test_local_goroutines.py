@@ -13,8 +13,8 @@ import pytest
 
 from lockdoctor.core.evidence.holder_state import HeldMutex, HolderFact
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.rules import go_holders
 from lockdoctor.processes.local import procfs
-from lockdoctor.processes.local.go import holders
 from lockdoctor.processes.local.go.process import GoProcess
 from lockdoctor.processes.local.go.program import GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
@@ -24,7 +24,7 @@ from tests.support.processes.go_reader import NEEDS_GO_ON_AMD64, run_program
 
 pytestmark = NEEDS_GO_ON_AMD64
 
-_, MUTEX_DROPPED, WAITS_FOR_LOCK, RAN, WAITING = HolderFact
+SESSION_DROPPED, MUTEX_DROPPED, WAITS_FOR_LOCK, RAN, WAITING = HolderFact
 
 PARKED_COUNT = 14
 """The goroutines of parkInManyWays that never wake up."""
@@ -99,8 +99,8 @@ def test_every_stack_that_held_still_equals_that_of_gos_own_dump(endpoint):
 
 
 ACTIVITIES = {
-    "leak-own": "session dropped",
-    "leak-own-moved-on": "session dropped",
+    "leak-own": SESSION_DROPPED,
+    "leak-own-moved-on": SESSION_DROPPED,
     "leak-shared": MUTEX_DROPPED,
     "leak-shared-moved-on": MUTEX_DROPPED,
     "leak-in-dead-slot": None,
@@ -149,18 +149,14 @@ def read_holders(program, mutexes):
 
 def summarize(found, mutex):
     state = found.holders.get(mutex.key)
-    if state is None:
-        return (
-            "session dropped" if found.local[0].sessions.get(mutex.lease_id) == "dropped" else None
-        )
-    if state.has_running_children:
+    if state and any(group.has_run for group in state.started):
         return "waits for running children"
-    return state.fact or "only a stack"
+    return state and (state.fact or "only a stack")
 
 
 def test_two_reads_tell_leaks_hangs_and_jobs_apart(activities, monkeypatch):
     program, mutexes = activities
-    monkeypatch.setattr(holders, "MIN_SHOWN_WAIT_S", 1.0)
+    monkeypatch.setattr(go_holders, "MIN_SHOWN_WAIT_S", 1.0)
     started_at = time.monotonic()
     program.mark_goroutines(list(mutexes.values()))
     program.wait_for_collections(4)

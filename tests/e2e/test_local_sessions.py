@@ -16,7 +16,7 @@ from tests.support.processes.go_reader import NEEDS_GO_ON_AMD64, run_program
 
 pytestmark = NEEDS_GO_ON_AMD64
 
-KEPT, TOO_NEW, ID_KEPT, NOT_KNOWN, DROPPED = SessionState
+KEPT, _, TOO_NEW, ID_KEPT, NOT_KNOWN, DROPPED = SessionState
 
 READ_COUNT = 30
 MIN_COLLECTIONS_PER_READ = 3

@@ -9,6 +9,7 @@ from rich.text import Text
 
 from lockdoctor.commands.revoke.next_commands import MAX_NAMED_KEYS, RevokeSuggestions
 from lockdoctor.core.evidence.coverage import Part, gap_text
+from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.holds import ABANDONED_WAITER
 from lockdoctor.core.formatting import (
     JSON_HINT,
@@ -526,6 +527,10 @@ def render_revoke_summary(
         yield Text(f"\n{count(len(plan.targets), 'target')}: {counts}.", style="bold")
     if report.stopped and totals["not attempted"]:
         yield Text(f"Stopped early: {format_failure(report.stopped).rstrip('.')}.", style="yellow")
+    freed = [result.target for result in report.results if result.result is Result.DONE]
+    if busy := [target for target in freed if any(map(_is_at_work, target.approved_holds))]:
+        text = "is still there, and may stay hung or go on without the lock"
+        yield Text(f"The goroutine that held {name_targets(busy)} {text}.", style="yellow")
     touches_locks = any(result.target.approved_holds for result in report.results)
     steps = list(_list_keyless_lease_steps(report, commands))
     if touches_locks and plan.prefixes and commands.flags.verify_s is None:
@@ -534,6 +539,12 @@ def render_revoke_summary(
         steps.append(Step("Watch from cron", line))
     if steps:
         yield StepList(steps)
+
+
+def _is_at_work(hold: ApprovedHold) -> bool:
+    # The end of its session wakes a goroutine that waits in Lock.
+    state = hold.holder_state
+    return bool(state and state.stack and state.fact is not HolderFact.WAITS_FOR_LOCK)
 
 
 def _render_causes(results: Sequence[ActionResult[Target]]) -> Parts:

@@ -48,7 +48,7 @@ from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.write_policy.reasons import SpareCause
+from lockdoctor.core.write_policy.keyless import SPARED_BY_MEMORY
 from lockdoctor.errors import (
     AccessDeniedError,
     ClusterError,
@@ -102,8 +102,6 @@ PLAN_FILE_MODE = 0o600
 """A saved plan is readable only by its owner, because key names may be sensitive."""
 
 CONFIRM_ON_TERMINAL = "To confirm, run `revoke` on a terminal"
-
-_FROM_MEMORY = {SpareCause.KEPT, SpareCause.TOO_NEW, SpareCause.NOT_DROPPED}
 
 
 class _RevokeRun(Struct, frozen=True, kw_only=True):
@@ -216,7 +214,7 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
         return plan
     if report.similar_prefixes:
         raise NotFoundError(" ".join(map(similar_prefix_text, report.similar_prefixes)))
-    for gap in report.coverage_gaps if selection.sessions else ():
+    for gap in report.coverage_gaps if selection.sessions and not report.sessions else ():
         if gap.what is Part.LEASE_LIST:
             why = reason_text(gap.why).rstrip(".")
             raise AccessDeniedError(
@@ -344,7 +342,8 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
         for target in targets
     )
     # A script would also ignore most of what spares a session here.
-    may_suggest_yes = not (is_blocked or needs_person or plan.spared_sessions.keys() & _FROM_MEMORY)
+    is_spared = not plan.spared_sessions.keys().isdisjoint(SPARED_BY_MEMORY.values())
+    may_suggest_yes = not (is_blocked or needs_person or is_spared)
     if run.flags.dry_run:
         text = f"Dry run. {text}"
         if may_suggest_yes and _needs_how_in_script(plan):

@@ -17,7 +17,7 @@ from lockdoctor.core.analysis.context_builder import count_needed_renewals
 from lockdoctor.core.analysis.held_mutexes import find_reused_sessions
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.session_analysis import analyze_keyless_leases
-from lockdoctor.core.evidence.holder_state import HolderFact
+from lockdoctor.core.evidence.holder_state import MIN_SHOWN_WAIT_S, HolderFact, HolderState
 from lockdoctor.core.evidence.keys import SessionsGrew
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.holds import find_aging_since
@@ -352,10 +352,10 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
             gave_up=lock.gave_up_count,
             leaks_sessions=lock.leaks_sessions,
             family_releases=lock.family_releases,
-            has_run=_has_run(lock),
+            holder=_select_state(lock),
         )
         for lock in report.lock_groups
-        if lock.gave_up_count or lock.leaks_sessions or lock.family_releases or _has_run(lock)
+        if lock.gave_up_count or lock.leaks_sessions or lock.family_releases or _select_state(lock)
         if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
     }
     # Also without --local, because the follow-up that adds it looks too briefly to see this.
@@ -396,8 +396,12 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
     )
 
 
-def _has_run(lock: LockReport) -> bool:
-    return lock.holder_state is not None and lock.holder_state.fact is HolderFact.RAN
+def _select_state(lock: LockReport) -> HolderState | None:
+    """Return the holder's state, if a follow-up may look too briefly to see it."""
+    state = lock.holder_state
+    if state and (state.fact is HolderFact.RAN or state.waited_s >= MIN_SHOWN_WAIT_S):
+        return replace(state, stack=state.stack[:1])
+    return None
 
 
 def _list_long_series(

@@ -176,7 +176,11 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     def recent_facts(self) -> dict[Hold, HoldFacts]:
         """The latest facts on each hold, from the recent runs that ended before this one began."""
         recent = [run for run in self.prior_runs.recent if run.ended_at <= self.started_at]
-        return {seen.hold: seen for run in reversed(recent) for seen in run.facts.holds}
+        return {
+            seen.hold: seen.age_by(self.started_at - run.ended_at)
+            for run in reversed(recent)
+            for seen in run.facts.holds
+        }
 
     @cached_property
     def current_holders(self) -> dict[LeaseId, SeenHolder]:

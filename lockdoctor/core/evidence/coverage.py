@@ -42,6 +42,12 @@ class ProcessPart(Struct, frozen=True):
     name: str
 
 
+class GoPart(Struct, frozen=True):
+    """The sessions and goroutines in the memory of a Go process that was found."""
+
+    name: str
+
+
 class MetricsPart(Struct, frozen=True):
     """The metrics page of one etcd member."""
 
@@ -54,7 +60,7 @@ class SourcePart(Struct, frozen=True):
     name: str
 
 
-type AnyPart = Part | ProcessPart | MetricsPart | SourcePart
+type AnyPart = Part | ProcessPart | GoPart | MetricsPart | SourcePart
 
 
 @enum.unique
@@ -108,6 +114,11 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     locks: tuple[bytes, ...] = ()
     """For HOLDER_WAITS, the locks whose holders could not be checked."""
 
+    @property
+    def is_of_source(self) -> bool:
+        """Whether it is about a process, capture or log, rather than etcd."""
+        return isinstance(self.what, ProcessPart | GoPart | SourcePart)
+
 
 KEYS_NOT_READ_AGAIN = CoverageGap(
     what=Part.KEYS_AT_END, count=None, why=CoverageGapReason.NOT_READ_AGAIN, is_failure=True
@@ -132,6 +143,7 @@ class Stage(enum.Enum):
     READ_KEYS_AGAIN = "reading the keys again"
     READ_OLD_REVISIONS = "reading old revisions"
     """Reading old revisions for previous holders and waiters."""
+    READ_PROCESSES = "reading local processes"
     STORE_RUN = "storing the run"
     """The report is complete. Only the history and the closing of connections remain."""
 
@@ -151,6 +163,8 @@ def part_text(part: AnyPart) -> str:
     match part:
         case ProcessPart(name):
             return f"process {safe(name)}"
+        case GoPart(name):
+            return f"the sessions and goroutines of {safe(name)}"
         case MetricsPart(address):
             return f"metrics of {safe(address)}"
         case SourcePart(name):

@@ -348,10 +348,12 @@ class SessionState(StrEnum):
 
     KEPT = "kept"
     """It survived a collection, as does a leak that is still in a map."""
+    UNREAD = "unread"
+    """Time ran out before it was judged, so it may be kept."""
     TOO_NEW = "too-new"
     """No collection has examined it yet. Go runs the next one within two minutes."""
     ID_KEPT = "id-kept"
-    """It was collected, but the program still has the lease's ID, or its Done or Ctx."""
+    """It was collected, but the program may still have the lease's ID, or its Done or Ctx."""
     NOT_KNOWN = "not-known"
     """The lease has no Session, or see `LocalProcess.why_unread` and `has_never_collected`."""
     DROPPED = "dropped"
@@ -359,6 +361,11 @@ class SessionState(StrEnum):
     It was collected, and the program no longer has the lease's ID. So it can neither use nor end
     the lease. A leader that locks for life does this too.
     """
+
+    @property
+    def may_have_survived(self) -> bool:
+        """Whether even a script spares its lease."""
+        return self in {SessionState.KEPT, SessionState.UNREAD}
 
     @classmethod
     def combine(cls, states: Iterable[SessionState]) -> SessionState:
@@ -408,6 +415,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
 
     It is a clause that is safe to print, such as `it was built with Go 1.28, which is not tested`.
     """
+    is_cut_short: bool = False
+    """Whether that was a failure, such as a timeout, and not a property of the program."""
     has_never_collected: bool = False
     """Whether Go's collector has yet to run. In a heap of under 4 MB, it never does."""
     int_leases: frozenset[LeaseId] = frozenset()

@@ -3,7 +3,9 @@
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.process_data import ProcessId
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
@@ -23,8 +25,15 @@ class HoldFacts(Struct, frozen=True, kw_only=True):
     family_releases: int = 0
     is_session_reused: bool = False
     """Whether another lock's key was seen to leave the hold's lease."""
-    has_run: bool = False
-    """Whether --local or --pid saw the holder's goroutine run."""
+    holder: HolderState | None = None
+    """What --local or --pid saw the holder's goroutine do, with only its innermost call."""
+
+    def age_by(self, seconds: float) -> HoldFacts:
+        """Return the facts as a later run has them. A repeated state expires like its first run."""
+        if self.holder is None:
+            return self
+        holder = replace(self.holder, age_s=self.holder.age_s + seconds)
+        return replace(self, holder=holder if holder.age_s <= REUSED_FOR_S else None)
 
 
 class SessionFacts(Struct, frozen=True, kw_only=True):

@@ -11,11 +11,13 @@ from lockdoctor.core.evidence.cluster_changes import ClusterChange, OwnershipPer
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.evidence.keys import SessionsAlike
 from lockdoctor.core.evidence.process_data import (
+    MIN_KEYLESS_LEASES,
     CounterChanges,
     LocalProcess,
     ProcessId,
     ProcessReport,
     SessionCreator,
+    SessionState,
 )
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import LeaseId
@@ -179,6 +181,24 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     def all_locks(self) -> tuple[LockReport, ...]:
         """Expand `lock_groups` to one report per lock. Costly: only for output that lists all."""
         return tuple(report.for_lock(lock) for lock, report in expand_in_order(self.lock_groups))
+
+    @cached_property
+    def dropped_sessions(self) -> Mapping[int, frozenset[LeaseId]]:
+        """The keyless leases whose Session each PID has dropped, most first."""
+        dropped = {
+            session.trace.lease_id
+            for session in self.sessions
+            if session.session_state is SessionState.DROPPED
+        }
+        processes = (process for process in self.local_processes or () if not process.is_proxy)
+        by_pid = [(process.pid, process.leases & dropped) for process in processes]
+        return {pid: own for pid, own in sorted(by_pid, key=lambda pair: -len(pair[1])) if own}
+
+    @property
+    def leaked_sessions(self) -> Mapping[int, frozenset[LeaseId]]:
+        """The `dropped_sessions` of the PIDs that have at least three."""
+        by_pid = self.dropped_sessions.items()
+        return {pid: leases for pid, leases in by_pid if len(leases) >= MIN_KEYLESS_LEASES}
 
     @cached_property
     def recognized_groups(self) -> tuple[LockReport, ...]:

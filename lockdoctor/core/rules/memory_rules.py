@@ -5,11 +5,13 @@ They need no keepalive, so they apply to a finished report. They are for a perso
 does not get them, and the history never stores them.
 """
 
+from collections.abc import Iterable, Mapping, Sized
+
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holder_activity import HolderActivity
+from lockdoctor.core.evidence.holder_activity import HolderActivity, StartedGoroutines
 from lockdoctor.core.evidence.holder_state import HolderFact
-from lockdoctor.core.evidence.process_data import MIN_KEYLESS_LEASES, SessionState
+from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.evidence.processes import SessionDropped
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.leases import LeaseId
@@ -55,23 +57,15 @@ def add_memory_findings(report: Report, policy: Policy) -> Report:
     )
 
 
-def find_leaked_sessions(report: Report) -> dict[int, frozenset[LeaseId]]:
-    """Return the dropped keyless sessions of each PID that has at least three, most first."""
-    dropped = {
-        session.trace.lease_id
-        for session in report.sessions
-        # A program that keeps a lease's ID only as text looks as if it had lost it.
-        if session.session_state is SessionState.DROPPED and not session.was_in_use
-    }
-    processes = (process for process in report.local_processes or () if not process.is_proxy)
-    by_pid = {process.pid: process.leases & dropped for process in processes}
-    ranked = sorted(by_pid.items(), key=lambda pair: -len(pair[1]))
-    return {pid: leases for pid, leases in ranked if len(leases) >= MIN_KEYLESS_LEASES}
+def list_droppers(report: Report, by_pid: Mapping[int, Sized]) -> list[SessionDropped]:
+    """Return evidence for each process that has dropped sessions."""
+    names = {process.pid: process.name for process in report.local_processes or ()}
+    return [SessionDropped(names[pid], pid, len(leases)) for pid, leases in by_pid.items()]
 
 
 def _flag_dropped_sessions(report: Report) -> tuple[Verdict, ...]:
     """Return the verdicts on keyless leases, with a session leak if a process has dropped three."""
-    by_pid, verdicts = find_leaked_sessions(report), report.session_verdicts
+    by_pid, verdicts = report.leaked_sessions, report.session_verdicts
     leases = {*own for own in by_pid.values()}
     if not leases:
         return verdicts
@@ -79,8 +73,7 @@ def _flag_dropped_sessions(report: Report) -> tuple[Verdict, ...]:
         return tuple(_rule_out_pool(verdict, leases) for verdict in verdicts)
     total, is_partial = len(report.sessions), report.lease_count is None
     size = SessionLeak(total, before=total, over_s=0.0, rate_per_s=0.0, is_partial=is_partial)
-    names = {process.pid: process.name for process in report.local_processes or ()}
-    evidence = [size, *(SessionDropped(names[pid], pid, len(own)) for pid, own in by_pid.items())]
+    evidence = [size, *list_droppers(report, by_pid)]
     leak = build_leases_verdict(
         VerdictKind.LEAKED_SESSION, leases, evidence, Advice.CLOSE_SESSIONS, Confidence.LIKELY
     )
@@ -102,14 +95,29 @@ def _add_activity(lock: LockReport) -> LockReport:
     state = lock.holder_state
     if state is None or state.fact is None or state.fact is HolderFact.SESSION_DROPPED:
         return lock
-    stack = " < ".join(frame.text for frame in state.stack)
-    activity = HolderActivity(state.fact, state.waited_s, stack)
+    started = tuple(
+        StartedGoroutines(number, wait, _join(stack), has_run)
+        for number, wait, stack, has_run in state.started
+    )
+    activity = HolderActivity(
+        state.fact,
+        state.waited_s,
+        _join(state.stack),
+        state.wait,
+        state.timer_s,
+        started,
+        state.age_s,
+    )
     # All locks of a cycle share its verdict, in which "the holder" could be any of theirs.
     verdicts = (
         verdict if verdict.kind is VerdictKind.DEADLOCK else verdict.with_evidence(activity)
         for verdict in lock.verdicts
     )
     return replace(lock, verdicts=tuple(verdicts))
+
+
+def _join(stack: Iterable[Frame]) -> str:
+    return " < ".join(frame.text for frame in stack)
 
 
 def _flag_holder(lock: LockReport, policy: Policy) -> LockReport:

@@ -18,6 +18,7 @@ from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.write_policy.reasons import CycleUnchecked, ForeignLimit
+from lockdoctor.core.write_policy.request import Request, Scope
 
 
 class Role(enum.Enum):
@@ -116,7 +117,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     session_state: SessionState = SessionState.NOT_KNOWN
     """What Go's collector says of the Session of a mutex's holder, or of a keyless lease."""
     may_reuse_lease: bool = False
-    """The lease served another key, or its program has its ID, or dropped only the Mutex."""
+    """The lease served another key, or its program may have its ID, or dropped only the Mutex."""
 
     # What the key is
     may_be_data: bool = False
@@ -256,3 +257,12 @@ class Facts(Struct, frozen=True, kw_only=True):
         """Return whether the hold is proven to be kept alive past its limit."""
         is_leaked = self.verdict is VerdictKind.LEAKED_LOCK
         return is_leaked and self.is_proven and not self.has_few_keepalives
+
+
+def find_scope(facts: Facts, request: Request) -> Scope:
+    """Return how the user chose this target."""
+    if facts.key is None:
+        return Scope.NAME if facts.lease_id in request.leases else Scope.PREFIX
+    if request.is_named_by_user:
+        return Scope.NAME
+    return Scope.WHOLE_PREFIX if request.whole_prefix else Scope.PREFIX

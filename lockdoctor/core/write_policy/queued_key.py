@@ -192,9 +192,9 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
     def _may_reuse_lease(self) -> bool:
         report, state = self.report, self.report.holder_state
-        if report.is_session_reused or report.session_state is SessionState.ID_KEPT:
-            return True
-        return state is not None and state.fact is HolderFact.MUTEX_DROPPED
+        is_in_memory = report.session_state in {SessionState.ID_KEPT, SessionState.TOO_NEW}
+        is_mutex_dropped = state is not None and state.fact is HolderFact.MUTEX_DROPPED
+        return report.is_session_reused or is_in_memory or is_mutex_dropped
 
     def _may_be_over_limit(self) -> bool:
         """Return False if the hold has no limit, or is known to have begun within it."""

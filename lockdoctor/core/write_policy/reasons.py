@@ -33,6 +33,8 @@ REVOKES_WHEN_FULL = "--how revoke still works."
 
 MAX_NAMED_LOCKS = 10
 
+type Risk = RefusalReason | None
+
 
 class RefusalReason(Fact, frozen=True):
     """Base class of the reasons why lockdoctor refuses to act on a target."""
@@ -98,6 +100,8 @@ class SpareCause(enum.Enum):
 
     IN_USE = "had a key just now"
     KEPT = "the program may still have, as a pool would"
+    ID_KEPT = "the program may still use by its ID, as a standby would"
+    UNREAD = "could not be looked up in memory in time"
     TOO_NEW = "Go's collector has not examined yet"
     NOT_DROPPED = "may have no Session"
     UNWATCHED = "may have had a key while the watch missed writes"

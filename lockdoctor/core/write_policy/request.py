@@ -72,3 +72,11 @@ class Request(Struct, frozen=True, kw_only=True):
     def may_ask(self) -> bool:
         """Return whether the command may prompt for individual targets. --verdict disables that."""
         return self.caller is Caller.PROMPT and not self.has_verdict_flag
+
+
+class Scope(enum.Enum):
+    """How the user chose a target. --sessions and --treat count as a prefix."""
+
+    NAME = enum.auto()
+    PREFIX = enum.auto()
+    WHOLE_PREFIX = enum.auto()

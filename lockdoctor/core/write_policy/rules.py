@@ -32,15 +32,21 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, LOCK_LEAKS, VerdictKind
-from lockdoctor.core.write_policy import reasons
-from lockdoctor.core.write_policy.facts import CycleFound, Facts, OtherKey, Role, TreatFacts
-from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, SpareCause, TreatSkip
-from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
+from lockdoctor.core.write_policy import keyless, reasons
+from lockdoctor.core.write_policy.facts import (
+    CycleFound,
+    Facts,
+    OtherKey,
+    Role,
+    TreatFacts,
+    find_scope,
+)
+from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, Risk, TreatSkip
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request, Scope
 
 NAMED_VERDICTS = DEADLOCK_VERDICTS | {VerdictKind.STALLED_HOLDER}
 """The verdicts that select a lock only if it is named, and the verdict is proven."""
@@ -62,14 +68,6 @@ class Decision(NamedTuple):
     reasons: tuple[RefusalReason, ...] = ()
     needs_answer: bool = False
     """Whether any rule would prompt for the target, even if another rule refuses it."""
-
-
-class Scope(enum.Enum):
-    """How the user chose a target. --sessions and --treat count as a prefix."""
-
-    NAME = enum.auto()
-    PREFIX = enum.auto()
-    WHOLE_PREFIX = enum.auto()
 
 
 def decide(facts: Facts, request: Request) -> Decision:
@@ -95,15 +93,6 @@ def decide(facts: Facts, request: Request) -> Decision:
     return Decision(strictest, tuple(dict.fromkeys(found)), needs_answer)
 
 
-def find_scope(facts: Facts, request: Request) -> Scope:
-    """Return how the user chose this target."""
-    if facts.key is None:
-        return Scope.NAME if facts.lease_id in request.leases else Scope.PREFIX
-    if request.is_named_by_user:
-        return Scope.NAME
-    return Scope.WHOLE_PREFIX if request.whole_prefix else Scope.PREFIX
-
-
 def has_finding(facts: Facts) -> bool:
     """Return whether the key is leaked, suspect, blocking, no-lease, deadlocked or stalled."""
     is_stuck = facts.verdict in SELECTABLE_VERDICTS or facts.verdict in NAMED_VERDICTS
@@ -122,9 +111,6 @@ def is_selected(facts: Facts, request: Request) -> bool:
         by_verdict = facts.verdict in request.verdicts and facts.is_strong_suspect
         return by_verdict or facts.status in request.statuses
     return facts.verdict in request.verdicts
-
-
-type Risk = RefusalReason | None
 
 
 # What the key is
@@ -453,82 +439,6 @@ def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
     return [key for key in others if key.role not in own]
 
 
-# Keyless leases
-
-
-def session_of_another_process(facts: Facts, request: Request) -> Risk:
-    """`--pid` is given, and its process does not keep the lease alive."""
-    is_other = request.pids and facts.pid not in request.pids
-    return reasons.NotFlagged(facts.verdict) if is_other else None
-
-
-def session_in_use(facts: Facts, _: Request) -> Risk:
-    """The lease is older than the command, which saw a key on it under any prefix."""
-    return _spare(facts, SpareCause.IN_USE) if facts.was_in_use else None
-
-
-def session_not_dropped(facts: Facts, request: Request) -> Risk:
-    """
-    The lease is not over `max_idle_session`, and its Go process may still use it.
-
-    A script ignores all but a Session that has survived, as memory is otherwise only for a person.
-    """
-    state = facts.session_state
-    is_ignored = request.caller is not Caller.PROMPT and state is not SessionState.KEPT
-    if is_ignored or facts.is_over_idle_limit:
-        return None
-    match state:
-        case SessionState.KEPT | SessionState.ID_KEPT:
-            return _spare(facts, SpareCause.KEPT)
-        case SessionState.TOO_NEW:
-            return _spare(facts, SpareCause.TOO_NEW)
-        # A plain KeepAlive has no Session. The step for dropped sessions must not end its lease,
-        # but a person who names a process that leaks only such leases is asked about them.
-        case SessionState.NOT_KNOWN if facts.is_beside_dropped:
-            return _spare(facts, SpareCause.NOT_DROPPED)
-    return None
-
-
-def session_without_leak(facts: Facts, request: Request) -> Risk:
-    """
-    No session leak was found, so the lease may belong to a pool, or to a process between two locks.
-
-    With --pid, a prompt needs no leak, because sessions stop leaking, and look like a pool, as soon
-    as the lock that they waited for is freed.
-    """
-    if facts.has_session_leak or (request.pids and request.may_ask):
-        return None
-    return reasons.NotFlagged(facts.verdict)
-
-
-def session_not_abandoned(facts: Facts, request: Request) -> Risk:
-    """
-    Sessions are leaking, but this one is not over `max_idle_session`. A pool can look the same.
-
-    A prompt plans the sessions that gave up on a lock and stayed open, apart from the rest.
-    --sessions also needs the leak to be likely.
-    """
-    is_sure = facts.is_leak_likely or find_scope(facts, request) is Scope.NAME
-    is_idle = facts.is_over_idle_limit or (facts.is_abandoned and request.caller is Caller.PROMPT)
-    is_leaked = facts.is_in_session_leak and is_idle and is_sure
-    return None if is_leaked else reasons.NotFlagged(facts.verdict)
-
-
-def use_unseen(facts: Facts, request: Request) -> Risk:
-    """
-    The watch missed writes, and the session is neither abandoned nor, at a prompt, dropped.
-
-    A session that locks for 10ms every 2s is keyless in every sample.
-    """
-    is_dropped = facts.session_state is SessionState.DROPPED and request.caller is Caller.PROMPT
-    is_unseen = facts.has_missed_writes and not (facts.is_abandoned or is_dropped)
-    return _spare(facts, SpareCause.UNWATCHED) if is_unseen else None
-
-
-def _spare(facts: Facts, why: SpareCause) -> Risk:
-    return reasons.SessionSpared(facts.verdict, why=why)
-
-
 class Response(NamedTuple):
     """The outcome for a risk at a prompt, and in a script."""
 
@@ -613,16 +523,16 @@ KEY_RULES = (
 )
 
 SESSION_RULES = (
-    #    risk                       by ID    --sessions
-    Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
-    Rule(session_of_another_process, OK,     SKIP,      SKIP),
-    Rule(session_in_use,            OK,      SKIP,      SKIP),
-    Rule(session_not_dropped,       ASK,     SKIP,      SKIP,    FORCEABLE_BY_NAME),
-    Rule(session_without_leak,      ASK,     SKIP,      SKIP,    FORCEABLE),
-    Rule(session_not_abandoned,     ASK,     OFFER,     OFFER,   FORCEABLE),
-    Rule(use_unseen,                OK,      SKIP,      SKIP),
-    Rule(limit_from_another_config, ASK,     ASK,       ASK,     FORCEABLE),
-    Rule(unlisted_keys,             REFUSE,  REFUSE,    REFUSE),
+    #    risk                                by ID    --sessions
+    Rule(impossible_write,                   REFUSE,  REFUSE,  REFUSE),
+    Rule(keyless.session_of_another_process, OK,      SKIP,    SKIP),
+    Rule(keyless.session_in_use,             OK,      SKIP,    SKIP),
+    Rule(keyless.session_not_dropped,        ASK,     SKIP,    SKIP,    FORCEABLE_BY_NAME),
+    Rule(keyless.session_without_leak,       ASK,     SKIP,    SKIP,    FORCEABLE),
+    Rule(keyless.session_not_abandoned,      ASK,     OFFER,   OFFER,   FORCEABLE),
+    Rule(keyless.use_unseen,                 OK,      SKIP,    SKIP),
+    Rule(limit_from_another_config,          ASK,     ASK,     ASK,     FORCEABLE),
+    Rule(unlisted_keys,                      REFUSE,  REFUSE,  REFUSE),
 )
 # fmt: on
 

@@ -202,7 +202,7 @@ def own_lease(case: Case) -> bool:
     source reuses the session, or if the process still has it, or may use its lease again.
     """
     first, lease = case.selected[0], case.lease
-    is_kept = first.session_state is SessionState.KEPT or case.may_reuse_lease
+    is_kept = first.session_state.may_have_survived or case.may_reuse_lease
     if lease.key_count != 1 or first.is_shared_in_source or is_kept:
         return False
     return first.has_lease_per_hold if lease.has_had_one_hold is None else lease.has_had_one_hold

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from itertools import islice
 
+from lockdoctor.core.evidence.coverage import GoPart, part_text
 from lockdoctor.core.evidence.holds import ReleasedAfter
 from lockdoctor.core.formatting import ALL_FLAG_HINT, count, duration, format_hold_time
 from lockdoctor.core.model.verdict import UndeterminedReason, VerdictKind
@@ -11,6 +12,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import (
     MAX_NAMED,
     brief_title,
+    join_names,
     join_words,
 )
 from lockdoctor.output.messages.holder_facts import describe_holder_state
@@ -39,7 +41,16 @@ def state_all_clear(report: Report) -> str:
     others = [lock for lock in unproven if id(lock) not in jobs]
     scanned = join_words(list_kind_counts(count_kinds(report)))
     apart = f", apart from {count_covered_locks(others):,} noted below" if others else ""
-    return f"No problems in {scanned}{apart}."
+    unread = sum(isinstance(gap.what, GoPart) for gap in report.coverage_gaps)
+    but = f", but {count(unread, 'Go process', 'Go processes')} could not be read" if unread else ""
+    return f"No problems in {scanned}{apart}{but}."
+
+
+def state_unread(report: Report) -> str:
+    """Say that a run without findings could not finish reading some processes; else ""."""
+    gaps = (gap for gap in report.coverage_gaps if gap.is_failure and gap.is_of_source)
+    names = [] if report.findings else [part_text(gap.what) for gap in gaps]
+    return f"Incomplete: could not read {join_names(names)}." if names else ""
 
 
 def _is_excused(lock: LockReport) -> bool:

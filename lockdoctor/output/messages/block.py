@@ -107,7 +107,7 @@ class Block(Struct, frozen=True, dict=True):
                 ((member, member.code) for member in self.members), len(self.members)
             )
         finding = underlying_leak(self.finding)
-        return [*state_lines(finding.lock), *code_lines(finding, self.report)]
+        return [*state_lines(finding.lock, self.report), *code_lines(finding, self.report)]
 
     @cached_property
     def steps(self) -> list[Step]:

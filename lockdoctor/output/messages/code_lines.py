@@ -40,7 +40,6 @@ from lockdoctor.core.report.code_list import (
 )
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.clients import (
     HolderLine,
     collect_evidence,
@@ -49,7 +48,12 @@ from lockdoctor.output.messages.clients import (
 )
 from lockdoctor.output.messages.cycle_stacks import describe_lock_waits, list_lock_waits
 from lockdoctor.output.messages.findings import underlying_leak
-from lockdoctor.output.messages.holder_facts import describe_holder_state, format_stack
+from lockdoctor.output.messages.holder_facts import (
+    describe_holder_in_full,
+    describe_holder_state,
+    explain_missing_state,
+    format_stack,
+)
 from lockdoctor.output.messages.restart import describe_restart
 
 STATE, CODE, STACK, FIX = "State", "Code", "Stack", "Fix"
@@ -73,11 +77,15 @@ def may_have_code(report: Report) -> bool:
     return has_input or not types.isdisjoint(report.evidence_types)
 
 
-def state_lines(lock: LockReport | None) -> list[HolderLine]:
-    """Return the line with a holder's fact and stack, if its memory showed any."""
+def state_lines(
+    lock: LockReport | None, report: Report, *, in_full: bool = False
+) -> list[HolderLine]:
+    """Return the line with a holder's fact and stack, or with why its memory showed none."""
     state = lock.holder_state if lock else None
-    text = describe_holder_state(state)
-    if state and state.is_probable_leak:
+    text = describe_holder_in_full(state) if state and in_full else describe_holder_state(state)
+    if lock and not state:
+        text = explain_missing_state(lock, has_source=bool(report.source_root))
+    elif state and state.is_probable_leak:
         text += " The process can no longer call Unlock. A lock for life looks the same."
     elif state and state.is_possible_hang:
         text += " It may be hung, or waiting for something slow."
@@ -100,12 +108,12 @@ def code_lines(finding: Finding, report: Report) -> list[HolderLine]:
         # "A hang keeps the lock" would be false.
         listed = listed.with_places(replace(place, is_deferred=False) for place in listed.places)
     is_in_cycle = finding.lock is not None and finding.lock.cycle is not None
-    # A goroutine that still has the lock has not returned early, so the fix is not for this hold.
-    may_have_leaked = not (is_in_cycle or (state and state.stack))
-    restart = _describe_restart(finding, report) if listed.fix and may_have_leaked else ""
+    restart = _describe_restart(finding, report) if listed.fix and not is_in_cycle else ""
     waits = list_lock_waits(finding.lock, listed.places, report) if finding.lock else []
-    if state and state.stack:  # it is the holder's own, whereas a dump's may be any goroutine's
-        listed, waits = replace(listed, stacks=()), []
+    # This stack is the holder's own, whereas a dump's may be any goroutine's. And a goroutine that
+    # still has the lock has not returned early, so the fix is not for this hold.
+    if state and state.stack:
+        listed, waits = replace(listed, stacks=(), fix=""), []
     if waits:  # a creator that is in Lock would be listed twice
         stacks = (stack for stack in listed.stacks if stack.basis is StackBasis.FUNCTION)
         listed = replace(listed, stacks=tuple(stacks))
@@ -281,6 +289,8 @@ def _doubt(finding: Finding, listed: CodeList) -> str:
         return ""
     if undecided.why is CodeDoubt.OTHER_SOURCE:
         return f"Not confirmed: {undecided.describe_doubt()}"
+    if finding.lock and finding.lock.holder_state:  # memory has said what a dump could not
+        return ""
     if undecided.why is CodeDoubt.NO_CALL or first_evidence([finding.verdict], SharedSession):
         return ""
     if undecided.why is CodeDoubt.SEVERAL_CALLS:
@@ -293,7 +303,7 @@ def _doubt(finding: Finding, listed: CodeList) -> str:
 
 def _describe_restart(finding: Finding, report: Report) -> str:
     """Return the sentences, with a leading space, that follow a fix."""
-    if finding.verdict.kind in SESSION_LEAKS and find_leaked_sessions(report):
+    if finding.verdict.kind in SESSION_LEAKS and report.leaked_sessions:
         return ""  # a step ends the sessions without a restart
     return f" {describe_restart(finding, report)}"
 

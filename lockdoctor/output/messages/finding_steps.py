@@ -31,7 +31,6 @@ from lockdoctor.core.report.findings import (
     find_busiest_lock,
 )
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.code_lines import find_code_list
 from lockdoctor.output.messages.findings import (
@@ -138,7 +137,7 @@ def end_sessions(report: Report) -> list[Step]:
     """
     user_flags, prefixes = report.user_flags.for_several_locks(), list_repeated_prefixes(report)
     note = "on the scanned host, as root" if user_flags.is_portable else "asks"
-    pids = list(map(str, find_leaked_sessions(report)))[:MAX_PIDS]
+    pids = list(map(str, report.leaked_sessions))[:MAX_PIDS]
     flags: Flags = {"--sessions": True, "--pid": pids}
     command = commands.revoke_command(user_flags, flags=flags, prefixes=prefixes)
     return [Step("End leaked sessions", command, note, purpose=Purpose.REVOKE)] if pids else []
@@ -350,7 +349,7 @@ def _close_sessions(finding: Finding, report: Report) -> Step | None:
     if find_code_list(finding, report).fix:
         return None
     text = "close every session."
-    if not (find_leaked_sessions(report) or advise_on_sessions(finding.verdict, report)):
+    if not (report.leaked_sessions or advise_on_sessions(finding.verdict, report)):
         text += f" {END_LEAKED_SESSIONS}"
     if finding.verdict.confidence is Confidence.POSSIBLE:
         text += " For a pool, raise pile_up at the top of lockdoctor.toml."

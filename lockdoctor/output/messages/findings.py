@@ -360,6 +360,9 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
     if name := _find_abandoned_lock(verdict, report):
         return f"Waiters that gave up on {brief_name(name)} are among them."
     if leak.rate_per_s:  # the number of keyless leases is growing
+        owners = [app for app in report.local_processes or () if app.leases & {*verdict.leases}]
+        if owners and not any(owner.sessions for owner in owners):  # it may use a plain KeepAlive
+            return "This is typical of a request handler that never ends its lease."
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
         return "Some were never closed."

@@ -56,7 +56,7 @@ TEXTS: Mapping[Situation, tuple[str, str]] = {
     Situation.BEFORE_LIMIT: ("long hold", "Within the limit so far, but may be older than seen."),
     Situation.MAY_BE_WAITING: ("possible waiter", "May be waiting behind an older key."),
     Situation.PRESUMED_LEADER: ("possible leader", "Named like a leader, which is held by design."),
-    Situation.RAN: ("long hold", "Long job or retry loop? Its goroutine ran during the scan."),
+    Situation.RAN: ("long hold", "Long job or retry loop? Its goroutine ran, or soon will."),
 }
 """The noun in the summary, and the sentence. Any other finding's own headline explains it."""
 

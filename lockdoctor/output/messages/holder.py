@@ -5,7 +5,7 @@ import math
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
-from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
+from lockdoctor.core.evidence.coverage import GoPart, ProcessPart, SourcePart, reason_text
 from lockdoctor.core.evidence.process_data import (
     MIN_KEYLESS_LEASES,
     ProcessReport,
@@ -31,7 +31,6 @@ from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.leases_in_question import list_traced_leases
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import is_unknown_kind
-from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.candidates import (
     CANDIDATES,
     candidate_lines,
@@ -227,29 +226,23 @@ def _describe_expiry(lock: LockReport, report: Report) -> str:
     return f"The lease expires in {at_most(math.ceil(left_s))}."
 
 
-def is_source_gap(gap: CoverageGap) -> bool:
-    """Return whether a coverage gap is about a process, capture or log, rather than etcd."""
-    return isinstance(gap.what, ProcessPart | SourcePart)
-
-
 def describe_source_gaps(report: Report) -> list[str]:
     """Return a line, with advice, for each process, dump, capture or log not read in full."""
     unread = []
     # A suggested step tries every port of a process, and most serve no pprof. They share one line.
     ports: dict[str, list[str]] = {}
+    by_cause: dict[str, list[str]] = {}
     for gap in report.coverage_gaps:
-        if isinstance(gap.what, ProcessPart | SourcePart):
+        if isinstance(gap.what, ProcessPart | GoPart | SourcePart):
             name, why = safe(gap.what.name), reason_text(gap.why).rstrip(".")
-            if gap.what.name in report.user_flags.pprof:
+            if isinstance(gap.what, GoPart):
+                by_cause.setdefault(why, []).append(shorten_name(gap.what.name))
+            elif gap.what.name in report.user_flags.pprof:
                 ports.setdefault(why, []).append(name)
             else:
                 unread.append(f"{name}: {why}.")
     if ports:
         unread.append(" ".join(f"{', '.join(names)}: {why}." for why, names in ports.items()))
-    by_cause: dict[str, list[str]] = {}
-    for process in report.local_processes or ():
-        if process.why_unread and process.leases and not process.is_proxy:
-            by_cause.setdefault(process.why_unread, []).append(Client.of(process).name)
     for why, names in by_cause.items():
         unread.append(f"the sessions and goroutines of {join_names(names)}: {why}.")
     partial = (dump for dump in report.processes if not dump.counts.is_whole)
@@ -268,7 +261,7 @@ def list_keyless_clients(report: Report, leak: Verdict | None) -> list[Client]:
     others = keyless - select_keyless(report, *STILL_IN_PROGRAM) if leak else keyless
     if leak and keyless.isdisjoint(leases):  # the verdict is about keys
         others = set()
-    leaked = find_leaked_sessions(report)
+    leaked = report.leaked_sessions
 
     def rank(client: Client) -> tuple[int, int]:
         dropped = leaked.get(client.local.pid, ()) if client.local else ()
@@ -289,8 +282,8 @@ def keepalive_process_lines(report: Report, verdict: Verdict | None) -> list[Hol
     counted, noun = select_keyless(report, *SessionState), "keyless lease"
     if verdict and counted.isdisjoint(verdict.leases):
         counted, noun = set(verdict.leases), "lease"
-    dropped = counted & select_keyless(report, SessionState.DROPPED)
-    leaked, lines = find_leaked_sessions(report), []
+    dropped = counted & {*leases for leases in report.dropped_sessions.values()}
+    leaked, lines = report.leaked_sessions, []
     for client in list_keyless_clients(report, verdict):
         kept, only_receives = len(counted & client.leases), client.only_receives(counted)
         may_hide = (client.local is None or only_receives) and kept < len(counted)

@@ -8,7 +8,6 @@ from lockdoctor.core.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.candidates import list_candidates
 from lockdoctor.output.messages.clients import (
     Client,
@@ -92,7 +91,7 @@ def _find_address(finding: Finding) -> str:
 
 def describe_keyless_processes(report: Report, leak: Verdict) -> str:
     """Name the processes that leak sessions, and the others that may; "" if none is known."""
-    keyless, leaked = select_keyless(report, *SessionState), find_leaked_sessions(report)
+    keyless, leaked = select_keyless(report, *SessionState), report.leaked_sessions
     names: dict[str, list[str]] = {}
     for client in list_keyless_clients(report, leak):
         dropped = leaked.get(client.local.pid) if client.local else None

@@ -14,7 +14,6 @@ from lockdoctor.core.model.verdict import (
     first_evidence,
 )
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.rules.memory_rules import find_leaked_sessions
 from lockdoctor.output.messages.holder import STILL_IN_PROGRAM, list_keyless_clients
 
 MIN_KEYLESS_TO_NOTE = 10
@@ -61,7 +60,7 @@ def advise_on_sessions(leak: Verdict, report: Report) -> str:
     """Say what to do about a session leak on this host that gets no step; "" for any other."""
     processes = filter(None, (client.local for client in list_keyless_clients(report, leak)))
     process = next(processes, None)
-    if process is None or find_leaked_sessions(report):
+    if process is None or report.leaked_sessions:
         return ""
     if first_evidence([leak], SessionsIdle):
         return "They are over max_idle_session, so `revoke --sessions` ends them."

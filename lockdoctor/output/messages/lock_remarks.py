@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 
 from msgspec import Struct
-from msgspec.structs import replace
 
+from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.holds import UsualLength
 from lockdoctor.core.evidence.queue import Blocks
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
@@ -68,8 +68,10 @@ class Remarks(Struct, frozen=True, dict=True):
     def build_note(self, row: LockRow, group: Group) -> RowNote:
         """Return all that is known of a row's locks, except what their group's heading says."""
         note = build_row_note(row.locks, self.describe(row, group), self.report)
-        if group.situation is Situation.RAN and note.state:
-            return note._replace(state=replace(note.state, fact=None))
+        if group.situation is Situation.RAN and note.state and not note.state.age_s:
+            return note._replace(
+                state=HolderState(stack=note.state.stack, timer_s=note.state.timer_s)
+            )
         return note
 
     def describe(self, row: LockRow, group: Group) -> Iterator[str]:

@@ -2,10 +2,9 @@
 The lines under the rows of a report with several findings: what is known about each lock.
 
 A note has its holder's fact, then its stack or else its places in the source, then any remarks. To
-fit its share of the lines, it leaves out details before it leaves out the name of a function.
+fit its share of the lines, it leaves out details, then the names of functions, and a finding last.
 """
 
-import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
@@ -37,14 +36,13 @@ from lockdoctor.output.messages.code_lines import (
 )
 from lockdoctor.output.messages.holder_facts import (
     describe_holder_state,
+    explain_missing_state,
     format_stack,
+    wrap_lines,
 )
 from lockdoctor.output.rows import MAX_ROWS
 
-NOTE_WIDTH = 98
-"""A line at 100 columns. A narrower terminal wraps it, so that it shows the same facts."""
-
-_VERBS = {Role.MENTION: "Mentioned in", Role.OTHER_BACK_END: "Mentioned in", Role.HELPER: "Via"}
+_VERBS = {Role.MENTION: "Mentioned in", Role.OTHER_BACK_END: "Mentioned in"}
 
 
 class _Detail(Enum):
@@ -87,14 +85,16 @@ class RowNote(NamedTuple):
         """Return as much of the note as fits in some lines, by default all of it."""
         shown = Counter([_Detail.FRAME, _Detail.NAME])
         whole = self._join(shown + Counter(_PRIORITIES))
-        if max_lines is None or len(_wrap(whole)) <= max_lines:
+        if max_lines is None or len(wrap_lines(whole)) <= max_lines:
             return whole
         if not self._join(shown):  # better the start of a long remark than no line
             shown[_Detail.REMARK] = 1
+        shown[_Detail.FACT] = sum(place.is_finding for place in self.places[:1])
         for detail in _PRIORITIES:
-            if len(_wrap(self._join(more := shown + Counter([detail])))) <= max_lines:
+            if len(wrap_lines(self._join(more := shown + Counter([detail])))) <= max_lines:
                 shown = more
-        return " ".join(_wrap(self._join(shown), max_lines)) if max_lines else ""
+        text = self._join(shown)
+        return text if len(wrap_lines(text)) <= max_lines else " ".join(wrap_lines(text, max_lines))
 
     def _join(self, shown: Counter[_Detail]) -> str:
         sentences = [describe_holder_state(self.state, shown[_Detail.FRAME])]
@@ -124,26 +124,20 @@ class RowNote(NamedTuple):
             yield from [f"{opening} {names}."] if verb else texts
 
 
-def _wrap(text: str, max_lines: int | None = None) -> list[str]:
-    return textwrap.wrap(
-        text,
-        NOTE_WIDTH,
-        max_lines=max_lines,
-        placeholder=" …",
-        break_long_words=False,
-        break_on_hyphens=False,
-    )
-
-
 def fit_notes(notes: Sequence[RowNote], max_lines: int) -> list[str]:
-    """Word some notes in `max_lines` in all. Each gets one line before any gets a second."""
+    """
+    Word some notes in `max_lines` in all. Each gets one line before any gets a second.
+
+    A holder's facts may take a second line beyond that, since it tells a hang from a job.
+    """
+    extra = [len(wrap_lines(describe_holder_state(note.state, 1))[1:]) for note in notes]
     claims = sorted(
         (line, index)
         for index, note in enumerate(notes)
-        for line in range(len(_wrap(note.describe())))
+        for line in range(len(wrap_lines(note.describe())) - extra[index])
     )
     granted = Counter(index for _, index in claims[:max_lines])
-    return [note.describe(granted[index]) for index, note in enumerate(notes)]
+    return [note.describe(granted[index] + extra[index]) for index, note in enumerate(notes)]
 
 
 def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: Report) -> RowNote:
@@ -171,14 +165,20 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
         # The drop rules out a hang. Without a finding, one of these may return before its `defer`.
         places = [place for place in places if not place.is_deferred]
     if not (places or (state and state.stack)):
-        note = note._replace(remarks=(*note.remarks, *_list_sentences(findings[0], report)))
+        # The first of the steps adds --source.
+        whys = {explain_missing_state(lock, has_source=True) for lock in locks}
+        sentences = (*(whys if len(whys) == 1 else ()), *_list_sentences(findings[0], report))
+        note = note._replace(remarks=(*note.remarks, *filter(None, sentences)))
     return note._replace(state=state, places=_select_places(places, report))
 
 
 def _find_common_state(states: Sequence[HolderState | None]) -> HolderState | None:
-    """Return the state with the shortest wait, if the states differ in nothing else."""
+    """Return the state with the shortest wait, if the states differ only in their times."""
     known = list(filter(None, states))
-    if len(known) < len(states) or len({replace(state, waited_s=0.0) for state in known}) > 1:
+    if len(states) > 1:
+        known = [replace(state, timer_s=None) for state in known]
+    timeless = {replace(state, waited_s=0.0, age_s=0.0) for state in known}
+    if len(known) < len(states) or len(timeless) > 1:
         return None
     return min(known, key=lambda state: state.waited_s)
 
@@ -186,14 +186,14 @@ def _find_common_state(states: Sequence[HolderState | None]) -> HolderState | No
 def _select_places(places: Sequence[ListedPlace], report: Report) -> tuple[ListedPlace, ...]:
     """Return the first few places, one for each function, with their paths for display."""
     first: dict[tuple[str, str | int], ListedPlace] = {}
-    for place in places:
+    for place in sorted(places, key=lambda place: not place.is_finding):
         first.setdefault((place.file, place.function or place.line), place)
-    # That `main` created a shared session, and is still running, would be said of all its locks.
+    # A lock helper would be named for all its locks, and so would a `main` that made their session.
     holders = {place.function for place in places if place.role is Role.HOLDER}
     useful = (
         place
         for place in first.values()
-        if place.role is not Role.TRACED
+        if place.role not in {Role.TRACED, Role.HELPER}
         or place.is_finding
         or not holders
         or place.function in holders

@@ -3,7 +3,6 @@
 import enum
 
 from lockdoctor.core.evidence.code import LeakingCode
-from lockdoctor.core.evidence.holder_state import HolderFact
 from lockdoctor.core.evidence.holds import MovesByExpiry
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import (
@@ -52,7 +51,7 @@ class Situation(enum.Enum):
     SESSION_LEAK = enum.auto()
     OTHER = enum.auto()
     RAN = enum.auto()
-    """A long hold whose goroutine ran. That does not make it healthy: a retry loop runs too."""
+    """A long hold whose goroutine ran, or soon will. So does that of a retry loop."""
 
     __hash__ = object.__hash__  # Enum's own is Python code, and runs for each finding
 
@@ -113,4 +112,4 @@ def _classify_long_hold(lock: LockReport) -> Situation:
         return Situation.DROPPED
     if state.is_possible_hang:
         return Situation.HUNG
-    return Situation.RAN if state.fact is HolderFact.RAN else Situation.LONG_HOLD
+    return Situation.RAN if state.is_running else Situation.LONG_HOLD

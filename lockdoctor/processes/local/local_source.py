@@ -7,7 +7,7 @@ import os
 import socket
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
 from itertools import filterfalse
@@ -25,9 +25,9 @@ from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.processes.local import procfs
 from lockdoctor.processes.local.connections import Socket, find_clients
 from lockdoctor.processes.local.go import binary as go_binary
-from lockdoctor.processes.local.go.keepalives import MapEntry, find_kept_alive
+from lockdoctor.processes.local.go.keepalives import find_kept_alive
 from lockdoctor.processes.local.go.layouts import find_map_value_offset
-from lockdoctor.processes.local.go_reader import GoReader
+from lockdoctor.processes.local.go_reader import GoReader, MapEntries
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.python_memory import find_live_ints
 from lockdoctor.processes.local.reply_watch import ReplyWatch
@@ -82,7 +82,9 @@ class LocalProcesses:
         """Return nothing: there is nothing to search for until the scan has its leases."""
         return ProcessData()
 
-    async def search(self, leases: Collection[LeaseId], client_urls: Sequence[str]) -> ProcessData:
+    async def search(
+        self, leases: Collection[LeaseId], client_urls: Sequence[str], members: Collection[int] = ()
+    ) -> ProcessData:
         """Search the processes for the leases. A process that cannot be read is a coverage gap."""
         if not _is_supported():
             why = "needs 64-bit little-endian Linux with /proc. Use --pprof or --pcap instead"
@@ -90,20 +92,28 @@ class LocalProcesses:
         own, advertised = _parse_hosts(self._endpoints), _parse_hosts(client_urls)
         endpoints = cluster_addresses(*await asyncio.gather(*map(_resolve, (own, advertised))))
         ports = {port for _, port in own | advertised}
-        search = _HostSearch(self.name, self._pids, self._reader, discover=self._discover)
+        search = _HostSearch(self.name, self._pids, self._reader, members, discover=self._discover)
         return await search.find_go_clients(leases, endpoints, ports)
 
 
 class _HostSearch:
     """One search for Go's keepalive maps, Python's ints and replies, which share time limits."""
 
-    def __init__(self, name: str, pids: Sequence[int], reader: GoReader, *, discover: bool) -> None:
+    def __init__(
+        self,
+        name: str,
+        pids: Sequence[int],
+        reader: GoReader,
+        members: Collection[int],
+        *,
+        discover: bool,
+    ) -> None:
         self._part, self._pids, self._discover = SourcePart(name), pids, discover
-        self._reader = reader
+        self._reader, self._members = reader, members
         self._until = time.monotonic() + TOTAL_TIMEOUT_S
         self._spent_s: dict[int, float] = {}
         """How long each process has been searched."""
-        self._map_entries: dict[int, Mapping[LeaseId, Collection[MapEntry]]] = {}
+        self._map_entries: dict[int, MapEntries] = {}
         """Where the keepalive map of each Go process has each lease."""
         self._clients = find_clients((), (), ())
         self._hidden_count = 0
@@ -120,7 +130,8 @@ class _HostSearch:
         def mark() -> list[_Result]:
             until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
             for process in _list_applications(found.local):
-                self._reader.read_first(process, mutexes, until)
+                if any(mutex.lease_id in process.leases for mutex in mutexes):
+                    self._reader.read_first(process, until)
             return []
 
         await self._run(mark, found)
@@ -133,13 +144,10 @@ class _HostSearch:
 
         def read() -> list[_Result]:
             until = min(self._until, time.monotonic() + SESSIONS_TIMEOUT_S)
-            processes = {process.pid: process for process in found.local}
-            for process in _list_applications(found.local):
-                entries = self._map_entries[process.pid]
-                processes[process.pid], own = self._reader.read_last(
-                    process, entries, mutexes, until
-                )
-                holders.update(own)
+            entries = {app: self._map_entries[app.pid] for app in _list_applications(found.local)}
+            applications, states = self._reader.read_last(entries, mutexes, until)
+            holders.update(states)
+            processes = {process.pid: process for process in (*found.local, *applications)}
             return [*processes.values(), *found.coverage_gaps]
 
         return replace(await self._run(read, found), holders=dict(holders))
@@ -162,6 +170,7 @@ class _HostSearch:
             )
         except ProcessReadError as error:
             gap = _coverage_gap(self._part, f"{error}. Name one process with --pid")
+            gap = replace(gap, is_failure=True)
             results = [*earlier.local, *earlier.coverage_gaps, gap]
             is_stuck = True
         local = tuple(result for result in results if isinstance(result, LocalProcess))
@@ -220,7 +229,7 @@ class _HostSearch:
         started_at = time.monotonic()
         until = min(self._until, started_at + PROCESS_TIMEOUT_S)
         with contextlib.closing(ProcessMemory(PROC / str(process.pid))) as memory:
-            result = find_kept_alive(memory, leases, value_offset, until)
+            result = find_kept_alive(memory, leases, value_offset, until, self._members)
         self._map_entries[process.pid] = result.entries
         if result.leases or result.is_complete:
             # An etcd member has the same executable as the proxy, but keeps no lease alive.
@@ -241,7 +250,7 @@ class _HostSearch:
                 f"the search stopped after {duration(time.monotonic() - started_at)}, so leases"
                 " may be missing. Use --pprof, or --pid with this process alone"
             )
-            yield _coverage_gap(ProcessPart(process.name), why)
+            yield replace(_coverage_gap(ProcessPart(process.name), why), is_failure=True)
 
     def _search(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]

@@ -49,6 +49,10 @@ class WordFinder:
             for byte, (_, table) in zip(part, self._tables, strict=True):
                 table[byte] |= 1 << number * 8 // len(parts)
 
+    def discard(self, word: int) -> None:
+        """Stop finding a word, even in the chunk that is being searched."""
+        self._words.discard(word)
+
     def find(self, chunk: bytes) -> Iterator[tuple[int, int]]:
         """Yield the offset and value of each aligned word that is one of the words."""
         size = len(chunk) - len(chunk) % WORD_BYTES

@@ -10,10 +10,11 @@ from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.model.verdict import Verdict
-from lockdoctor.core.write_policy.facts import Facts
+from lockdoctor.core.write_policy.facts import Facts, find_scope
 from lockdoctor.core.write_policy.queued_key import QueuedKey
 from lockdoctor.core.write_policy.reasons import RefusalReason
-from lockdoctor.core.write_policy.rules import Scope, find_scope, is_selected
+from lockdoctor.core.write_policy.request import Scope
+from lockdoctor.core.write_policy.rules import is_selected
 from lockdoctor.output.status import lock_status, verdict_status
 from lockdoctor.remediation.plan.model import WAITING_STATUS, Refusal, Selection
 

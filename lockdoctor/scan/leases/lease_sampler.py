@@ -416,6 +416,12 @@ class LeaseSampler:
         else:
             self.process_list(listed)
 
+    def track_unlisted(self, leases: set[LeaseId]) -> None:
+        """Track older leases that are known although etcd does not list them, as sessions."""
+        self.lists.at_start = frozenset(leases)
+        for lease_id in leases - self._tracked.keys():
+            self.track_session(lease_id)
+
     def process_list(self, listed: LeaseList) -> None:
         """Track a list's new leases as sessions, and recheck the leases that came or went."""
         # `add` returns the leases that no earlier list had. Those that the verdict cache covers

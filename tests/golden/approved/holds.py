@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState, StartedGroup
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, LogLocation, SessionState
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.code_list import CodeList, ListedPlace
@@ -122,7 +122,9 @@ _PARENT = HolderState(
     fact=HolderFact.WAITING,
     waited_s=31.0,
     stack=_stack("drain silo.go:55"),
-    has_running_children=True,
+    may_have_busy_children=True,
+    wait="for a WaitGroup",
+    started=(StartedGroup(2, "", _stack("empty silo.go:71"), has_run=True),),
 )
 
 TWELVE_HOLDS = (

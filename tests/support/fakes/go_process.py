@@ -32,6 +32,7 @@ CONTEXT_TYPE = 0x92_0000
 PROCESSOR_TYPE = 0x90_0000
 FRAME_BYTES = 64
 """The size of each function's frame. Its arguments take another 16 bytes."""
+DEFERRED_SLOT, DEFERRED_BITS = 48, 56
 
 GOROUTINE_FIELDS = (
     *("id", "parent_id", "status", "start_pc", "run_count", "waiting_since_ns", "deferred_call"),
@@ -77,6 +78,11 @@ class FakeGoProgram:
         self.deferred_call = Record.of(Field(0, 8), Field(8, 8))
         self.channel_receivers, self.session_done = 64, 32 if minor_version == 21 else 48
         self.has_session_context = minor_version != 21
+        self.channel_timer, self.timer_due = 32, 24
+        self.goroutine_waits = Record.of(Field(128, 8), Field(136, 8))
+        self.waited_channel = Record.of(Field(88, 8), Field(72, 8))
+        self.keepalive_requests = [(0, 40)] if minor_version == 21 else [(8, 48)]
+        self.keepalive_replies = [(8, 24), (8, 56) if minor_version == 21 else (16, 64)]
         self.globals = [range(GLOBALS, GLOBALS + 0x2000)]
         self._functions = []
 
@@ -95,14 +101,19 @@ class FakeGoProgram:
         name = self._functions[index]
         is_plumbing = name.startswith(("runtime.", CLIENT))
         frames = (Frame(name, "main.go:1"),)
-        return Call(name, FRAME_BYTES, 16, frames, is_plumbing, name.startswith("main."))
+        is_application = name.startswith(("main.", "example.com/"))
+        return Call(name, FRAME_BYTES, 16, frames, is_plumbing, is_application)
 
     def is_processor_type(self, address):
         return address == PROCESSOR_TYPE
 
     def find_pointers(self, _return_address):
-        """The first word of each frame is a live pointer."""
-        return FramePointers((0,), ())
+        """Each frame has a live pointer in its first word, and a slot for a deferred call."""
+        return FramePointers((0, DEFERRED_SLOT), (), (DEFERRED_SLOT,), DEFERRED_BITS)
+
+    def is_dependency(self, calls):
+        own = [call.function for call in calls if call.is_application]
+        return bool(own) and not any(name.startswith("main.") for name in own)
 
     def select_own_frames(self, calls):
         return tuple(frame for call in calls if call.is_application for frame in call.frames)
@@ -114,6 +125,7 @@ class FakeGoMemory(ProcessMemory):
     def __init__(self, minor_version=27):
         self.program = FakeGoProgram(minor_version)
         self.skipped = []
+        self.heap_bytes = 1 << 30
         self._pages = defaultdict(lambda: bytearray(_OS_PAGE))
         self._next_page = HEAP
         self._spans = {}
@@ -129,6 +141,9 @@ class FakeGoMemory(ProcessMemory):
 
     def shares_clock(self):
         return True
+
+    def measure_heap_bytes(self):
+        return self.heap_bytes
 
     def set_generation(self, generation):
         self.put(_GENERATION, generation)

@@ -17,14 +17,17 @@ class FakeHost:
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self._processes: dict[int, LocalProcess] = {}
         self._states: dict[bytes, HolderState] = {}
+        self.gaps = ()
+        """What the search could not read."""
 
-        async def search(source, leases, _):
+        async def search(source, leases, *_):
             return ProcessData(
                 local=tuple(
                     replace(process, leases=process.leases.intersection(leases))
                     for pid, process in self._processes.items()
                     if source._discover or pid in source._pids
-                )
+                ),
+                coverage_gaps=self.gaps,
             )
 
         def add_states(report, *found):

@@ -1,4 +1,4 @@
-"""Runs tests/support/clients/sessions, and reads it as --pid does."""
+"""Runs `sessions` or `styles` of tests/support/clients, and reads it as --pid does."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ NEEDS_GO_ON_AMD64 = [
 
 
 class Program:
-    """A running tests/support/clients/sessions."""
+    """One of those programs, once it is ready."""
 
     def __init__(self, process):
         self.process = process
@@ -62,5 +62,13 @@ class Program:
 def run_program(endpoint, mode):
     """Run the program in a mode. SESSIONS_BINARY names another build of it."""
     command = [os.environ.get("SESSIONS_BINARY") or str(programs.sessions()), endpoint, mode]
+    with LockClientProcess(command, read=json.loads) as process:
+        yield Program(process)
+
+
+@contextlib.contextmanager
+def run_styles(endpoint, client, scene, collects_every):
+    """Run a scene of `styles`, built with a release of the client."""
+    command = [str(programs.styles(client)), endpoint, scene, collects_every]
     with LockClientProcess(command, read=json.loads) as process:
         yield Program(process)

@@ -80,7 +80,7 @@ class Search:
     async def poll(self, *, is_last):  # noqa: ARG002
         return ProcessData()
 
-    async def search(self, leases, _):
+    async def search(self, leases, *_):
         found = replace(self._process, leases=frozenset(leases))
         return ProcessData(local=(found,) if self._finds() else ())
 

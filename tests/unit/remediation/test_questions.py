@@ -48,7 +48,7 @@ STATES = st.builds(
     fact=st.just(HolderFact.WAITING),
     stack=STACKS,
     waited_s=st.just(4000.0),
-    has_running_children=st.just(True),
+    may_have_busy_children=st.just(True),
 )
 HOLDS = st.builds(
     an_approved_hold,
@@ -180,7 +180,7 @@ def test_stack_is_as_long_as_in_the_scan_if_it_fits_whatever_the_terminal(column
         (HolderState(fact=HolderFact.WAITING, waited_s=MIN_HANG_S), "slow job"),
         (HolderState(fact=HolderFact.RAN), "retry loop"),
         (HolderState(fact=HolderFact.WAITING, waited_s=MIN_HANG_S - 1), None),
-        (HolderState(fact=HolderFact.WAITING, waited_s=900.0, has_running_children=True), None),
+        (HolderState(fact=HolderFact.WAITING, waited_s=900.0, may_have_busy_children=True), None),
         (HolderState(fact=HolderFact.WAITS_FOR_LOCK), None),
         (None, None),
     ],

@@ -1,14 +1,15 @@
 """Tests for process sources, which are polled at both ends of a scan without delaying it."""
 
+import asyncio
 import gc
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, SourcePart
-from lockdoctor.core.evidence.process_data import MemberCounters
+from lockdoctor.core.evidence.process_data import LocalProcess, MemberCounters
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.leases import NoSampleReason
@@ -222,3 +223,30 @@ def test_interrupt_during_final_poll_returns_report_without_logging(
     assert caplog.text == ""
     assert [process.name for process in scanned.report.processes] == ["p"]
     assert scanned.took_s < 75
+
+
+def test_stop_during_the_read_of_memory_gives_the_report_so_far() -> None:
+    stop = StopRequest()
+
+    class EndlessRead(BrokenSource):
+        async def search(self, leases: Any, *_: Any) -> ProcessData:
+            process = LocalProcess(pid=7, program="a", user="a", leases=frozenset(leases))
+            return ProcessData(local=(process,), further_search=cast("Any", self))
+
+        async def mark_goroutines(self, *_: Any) -> None:
+            pass
+
+        async def read_go_clients(self, *_: Any) -> None:
+            stop.request("timeout")
+            await asyncio.Event().wait()
+
+    async def scenario() -> Report:
+        cluster = FakeCluster(clock := FakeClock())
+        leak(cluster)
+        sources = [EndlessRead(ProcessData())]
+        return await scan(REQUEST, ScanEnvironment(cluster, clock, stop=stop, sources=sources))
+
+    report = run(scenario())
+
+    assert (report.interrupted, len(report.findings)) == ("timeout", 1)
+    assert [process.pid for process in report.local_processes or ()] == [7]

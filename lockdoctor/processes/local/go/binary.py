@@ -47,6 +47,8 @@ _STRUCT_FIELD = struct.Struct("<QQQ")
 _STRUCT_TYPE = struct.Struct("<23xB32xQ")
 """The kind, and the address of the first field, in a StructType."""
 _KIND_MASK, _STRUCT_KIND = 0x1F, 25
+_TYPE_NAME_OFFSET = 40
+"""Where a type has its name, as a distance from the first type."""
 
 _MODULE = re.compile(rb"\n(?:mod|dep)\t([^\t\n]+)\t")
 """A module in the text that `go version -m` prints, which follows the version."""
@@ -176,13 +178,22 @@ class GoImage:
                 if field_name in fields and not min(fields.values()).offset:
                     yield fields
 
-    def read_field_names(self, type_address: int) -> set[str]:
+    def find_named(self, name: str, types: range) -> Iterator[tuple[dict[str, Field], int]]:
+        """Yield the fields and the size of each struct with a name, such as `clientv3.Op`."""
+        # A type shares its name with the pointer to it, after a byte of flags.
+        text = f"{len(name) + 1:c}*{name}".encode()
+        for name_at in find_all(self.data, text, types):
+            for at in find_all(self.data, struct.pack("<I", name_at - 1 - types.start), types):
+                if fields := self.read_struct(self.find_address(at) - _TYPE_NAME_OFFSET):
+                    yield fields, struct.unpack_from("<Q", self.data, at - _TYPE_NAME_OFFSET)[0]
+
+    def read_struct(self, type_address: int) -> dict[str, Field]:
         """Return the fields of a struct, given its type descriptor; none for other types."""
         with suppress(*DAMAGE_ERRORS):
             kind, first = _STRUCT_TYPE.unpack_from(self.data, self.find_offset(type_address))
             if kind & _KIND_MASK == _STRUCT_KIND:
-                return set(dict(self._read_fields(self.find_offset(first), _STRUCT_FIELD.size)))
-        return set()
+                return dict(self._read_fields(self.find_offset(first), _STRUCT_FIELD.size))
+        return {}
 
     def _read_fields(self, at: int, step: int) -> Iterator[tuple[str, Field]]:
         """Yield fields up to the end of their array. Its neighbors are not pairs of pointers."""

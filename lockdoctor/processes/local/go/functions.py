@@ -10,6 +10,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import BinaryIO, NamedTuple, Self
 
 from lockdoctor.core.evidence.go_names import TYPE_ARGUMENTS
@@ -30,7 +31,8 @@ _MAX_INLINING_DEPTH = 100
 
 # A function's further tables, by index. Source: internal/abi/symtab.go.
 _POINTER_MAP_INDEXES, _INLINING_INDEXES = 1, 2
-_ARGUMENT_MAPS, _LOCAL_MAPS, _STACK_OBJECTS, _INLINED_CALLS = range(4)
+_ARGUMENT_MAPS, _LOCAL_MAPS, _STACK_OBJECTS, _INLINED_CALLS, _OPEN_DEFERS = range(5)
+_MAX_OPEN_DEFERS = 8
 _NO_DATA = 0xFFFF_FFFF
 
 
@@ -59,6 +61,10 @@ class FramePointers(NamedTuple):
     """The variables and arguments that the function will still use."""
     objects: tuple[range, ...]
     """The variables whose address is taken. Such a one is live if a live pointer leads to it."""
+    deferred: tuple[int, ...] = ()
+    """The slots that can have the closure of a `defer` statement, in their order."""
+    deferred_bits: int = 0
+    """The byte that has a bit for each of those calls that is pending."""
 
 
 class FunctionTable:
@@ -97,6 +103,10 @@ class FunctionTable:
         """Return a function's name as Go prints it, which is without its type arguments."""
         return TYPE_ARGUMENTS.sub("[...]", self._read_string(self.names + offset))
 
+    def has_name(self, pattern: bytes) -> bool:
+        """Return whether the start of any function's name matches a regular expression."""
+        return bool(re.compile(b"\0" + pattern).search(self._data, self.names, self._units))
+
     def read_frame_bytes(self, function: Function, address: int) -> int:
         """Return the size of a function's frame at an address, without the return address."""
         return self._read_value(function, function.frame_sizes, address)
@@ -129,8 +139,15 @@ class FunctionTable:
             yield self.read_frame(function, address, name, line), kind
             address = function.start + caller
 
-    def read_pointers(self, function: Function, address: int, data: int) -> FramePointers:
-        """Return the pointers of a frame at a call, like getStackMap in runtime/stkframe.go."""
+    def read_pointers(
+        self, function: Function, address: int, data: int, *, lists_defers: bool
+    ) -> FramePointers:
+        """
+        Return the pointers of a frame at a call, like getStackMap in runtime/stkframe.go.
+
+        Args:
+            lists_defers: Whether the binary has each deferred call's slot, and not only the first.
+        """
         frame_bytes = self.read_frame_bytes(function, address)
         # Variables end under the saved frame pointer, and arguments start over the return address.
         variables_end, arguments = frame_bytes - WORD_BYTES, frame_bytes + WORD_BYTES
@@ -151,7 +168,15 @@ class FunctionTable:
                 offset, size = _STACK_OBJECT.unpack_from(self._data, record)
                 start = offset + (variables_end if offset < 0 else arguments)
                 objects.append(range(start, start + size))
-        return FramePointers(tuple(slots), tuple(objects))
+        if (at := self._find_data(function, _OPEN_DEFERS, data)) is None:
+            return FramePointers(tuple(slots), tuple(objects))
+        # Source: initOpenCodedDefers in runtime/panic.go, and runOpenDeferFrame in Go 1.21's.
+        numbers = self._read_varints(at)
+        bits, second = islice(numbers, 2)
+        distances = range(second, second - _MAX_OPEN_DEFERS * WORD_BYTES, -WORD_BYTES)
+        listed = [*islice(numbers, min(second, _MAX_OPEN_DEFERS))][::-1] if lists_defers else ()
+        deferred = tuple(variables_end - distance for distance in listed or distances)
+        return FramePointers(tuple(slots), tuple(objects), deferred, variables_end - bits)
 
     def _read_function(self, record: int) -> Function:
         at = self._functions + record

@@ -1,160 +1,147 @@
-"""
-Says what the holder of each Go mutex is doing, from two reads of its process's goroutines.
+"""Reads what a Go process shows around each held mutex, and no more than its fact needs."""
 
-Only function names, files, lines and times leave this module.
-"""
-
-import re
-import time
 from collections import defaultdict
-from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from lockdoctor.core.evidence.holder_state import (
-    MIN_HANG_S,
-    MIN_SHOWN_WAIT_S,
-    HeldMutex,
-    HolderFact,
-    HolderState,
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.goroutines import End, MutexRead, Path
+from lockdoctor.core.evidence.holder_state import HeldMutex, HolderState
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.rules.go_holders import describe_holder, list_claims, may_have_dropped_mutex
+from lockdoctor.processes.local.go.key_texts import KeyTexts, find_keys_with_text
+from lockdoctor.processes.local.go.paths import (
+    MAX_WRAPPERS,
+    Chain,
+    ChainFinder,
+    Referrers,
+    climb_to_stacks,
+    find_referrers,
+    list_roots,
+    read_words,
 )
-from lockdoctor.core.evidence.process_data import Frame
-from lockdoctor.processes.local.go.process import GoProcess, Goroutine
-from lockdoctor.processes.local.go.references import References, Target
-from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
+from lockdoctor.processes.local.go.process import Stack
+from lockdoctor.processes.local.go.sessions import SessionReader
+from lockdoctor.processes.local.go.workers import Census, WorkerReader
 
-MAX_BACKDATING_S = 120.0
+MIN_BYTES_PER_WALK = 1 << 16
 """
-How much too long Go's own figure for a wait can be.
+Following one goroutine's pointers takes about as long as searching back through this much memory.
 
-The collection that first finds a goroutine waiting dates the wait from the collection before it,
-and Go collects at least every two minutes. Source: markroot in runtime/mgcmark.go.
+So a large heap is walked from its stacks, and a crowd of goroutines is narrowed down first. Both
+give the same facts. `python -m tests.benchmarks.go_heap` measures them.
 """
 
-MAX_FRAMES = 12
-"""The most calls kept of a stack."""
 
-_MUTEX_LOCK = re.compile(CLIENT_PACKAGE + r"/concurrency\.\(\*Mutex\)\.Lock$")
-
-
-class Worker(NamedTuple):
-    """A goroutine that runs the application's code, in one read."""
-
-    goroutine: Goroutine
-    targets: frozenset[Target] = frozenset()
-    """The keys and Sessions that it refers to; none if it did not hold still."""
-    stack: tuple[Frame, ...] = ()
-    """Its calls in the program's own code, if it has targets."""
-    is_in_lock: bool = False
+class _Found(NamedTuple):
+    path: Path
+    wrappers: tuple[int, ...]
+    """Their addresses, which stay in this package."""
 
 
-class Workers(NamedTuple):
-    """One read of a process's goroutines."""
+class HolderReader:
+    """The last read of one process's holders, after its sessions were judged."""
 
-    started_at: float
-    """A time.monotonic() value, like `ended_at`."""
-    ended_at: float
-    keys: frozenset[bytes]
-    """The keys that the read looked for."""
-    by_id: Mapping[int, Worker]
-    shares_clock: bool
-    """Whether the process's own times can be compared with these."""
+    def __init__(self, sessions: SessionReader, first: Census | None) -> None:
+        self._process, self._sessions, self._first = sessions.process, sessions, first
+        self._found: dict[bytes | LeaseId, list[_Found]] = defaultdict(list)
 
+    def read(self, mutexes: Collection[HeldMutex]) -> Iterator[tuple[bytes, HolderState]]:
+        """Yield each mutex's state as soon as it is known, since time may run out."""
+        sessions = self._sessions
+        own = [m for m in mutexes if m.lease_id in sessions.goroutines and m.is_in_question]
+        if not own:
+            return
+        self._last = Census.take(self._process)
+        reads = list(map(self._start, own))
+        for search in (list, self._add_paths, self._add_privacy, self._add_texts):
+            states = [(read, describe_holder(read)) for read in (search(reads) if reads else ())]
+            yield from ((read.mutex.key, state) for read, state in states if state)
+            reads = [read for read, state in states if not state]
 
-def read_workers(process: GoProcess, mutexes: Collection[HeldMutex]) -> Workers:
-    """Read the goroutines that run the application's code, and which mutexes each refers to."""
-    started_at, keys = time.monotonic(), frozenset(mutex.key for mutex in mutexes)
-    references = References(process, keys, (mutex.lease_id for mutex in mutexes))
-    workers = {}
-    for stack in filter(None, map(process.read_stack, process.list_goroutines())):
-        goroutine = stack.goroutine
-        # A running goroutine shows only its first function.
-        calls = [frame.call for frame in stack.frames or ()]
-        known = calls or filter(None, [process.describe_start(goroutine)])
-        if not any(call.is_application for call in known):
-            continue
-        workers[goroutine.id] = Worker(goroutine)
-        if targets := references.find(stack):
-            frames = process.program.select_own_frames(calls)[:MAX_FRAMES]
-            is_in_lock = any(_MUTEX_LOCK.search(call.function) for call in calls)
-            workers[goroutine.id] = Worker(goroutine, targets, frames, is_in_lock)
-    return Workers(started_at, time.monotonic(), keys, workers, process.memory.shares_clock())
-
-
-class HolderFinder:
-    """Compares two reads of a process. A run without a window has only one, which is both."""
-
-    def __init__(self, first: Workers, last: Workers) -> None:
-        self._first, self._last = first, last
-        self._by_target: dict[Target, list[Worker]] = defaultdict(list)
-        self._children: dict[int, list[Worker]] = defaultdict(list)
-        for worker in last.by_id.values():
-            self._children[worker.goroutine.parent_id].append(worker)
-            # A request that only passes by can refer to a lock at one moment.
-            earlier = first.by_id.get(worker.goroutine.id)
-            for target in worker.targets & earlier.targets if earlier else ():
-                self._by_target[target].append(worker)
-
-    def describe(
-        self, mutex: HeldMutex, *, is_shared: bool, watchers: Container[int]
-    ) -> HolderState | None:
-        """
-        Return what the goroutines that have a mutex are doing; None if none is known to have it.
-
-        Args:
-            is_shared: Whether its session serves other work, so that having it says nothing.
-            watchers: The addresses of the goroutines that wait for its Session.Done.
-        """
-        targets: Sequence[Target] = [mutex.key] if is_shared else [mutex.key, mutex.lease_id]
-        workers = [worker for target in targets for worker in self._by_target.get(target, ())]
-        for worker in workers:
-            for seen in (worker, self._first.by_id[worker.goroutine.id]):
-                if seen.is_in_lock:
-                    return HolderState(fact=HolderFact.WAITS_FOR_LOCK, stack=seen.stack)
-        if running := next(filter(self._has_run, workers), None):
-            return HolderState(fact=HolderFact.RAN, stack=running.stack)
-        # A lock helper's goroutine waits for the session to end, while its caller does the work.
-        workers = [worker for worker in workers if worker.goroutine.address not in watchers]
-        if not workers:
-            return None
-        stack, waited_s = workers[0].stack, min(map(self._measure_wait_s, workers))
-        if waited_s < MIN_SHOWN_WAIT_S:
-            # A follow-up command looks too briefly to see a job run.
-            return HolderState(fact=HolderFact.RAN if mutex.has_run_recently else None, stack=stack)
-        # Its children may do the work, as with an errgroup. Or they only send heartbeats.
-        children_s = min(map(self._measure_wait_s, self._list_started(workers)), default=waited_s)
-        has_running_children = children_s < min(waited_s, MIN_HANG_S)
-        return HolderState(
-            fact=HolderFact.WAITING,
-            stack=stack,
-            waited_s=waited_s if has_running_children else min(waited_s, children_s),
-            has_running_children=has_running_children,
+    def _start(self, mutex: HeldMutex) -> MutexRead:
+        sessions = self._sessions
+        maker = self._last.by_id.get(maker_id := sessions.goroutines[mutex.lease_id].parent_id)
+        return MutexRead(
+            mutex=mutex,
+            maker_id=maker_id,
+            is_maker_alive=maker is not None,
+            is_maker_on_cpu=maker is not None and not maker.is_at_rest,
+            is_collected=mutex.lease_id in sessions.collected,
+            is_watched=mutex.lease_id in sessions.watched,
         )
 
-    def _list_started(self, workers: Sequence[Worker]) -> Iterator[Worker]:
-        """Yield the goroutines that these have started, directly or not."""
-        pending, seen = list(workers), {worker.goroutine.id for worker in workers}
-        while pending:
-            for child in self._children.get(pending.pop().goroutine.id, ()):
-                if child.goroutine.id not in seen:
-                    seen.add(child.goroutine.id)
-                    pending.append(child)
-                    yield child
+    def _add_paths(self, reads: Sequence[MutexRead]) -> list[MutexRead]:
+        process, last = self._process, self._last
+        texts = KeyTexts(read.mutex.key for read in reads)
+        leases, makers = {read.mutex.lease_id for read in reads}, {read.maker_id for read in reads}
+        goroutines = list(last.by_id.values())
+        if len(goroutines) * MIN_BYTES_PER_WALK > process.memory.measure_heap_bytes():
+            ids = makers | climb_to_stacks(process, {slot.start for _, slot in texts.find(process)})
+            goroutines = [g for g in goroutines if g.id in ids or not g.is_at_rest]
+        watchers = {*self._sessions.list_watchers(lease) for lease in leases}
+        workers = WorkerReader(process, self._first or last, last, watchers)
+        finder = ChainFinder(process, texts, leases)
+        for stack in filter(None, map(process.read_stack, goroutines)):
+            if chains := set(
+                self._list_chains(finder, stack, is_maker=stack.goroutine.id in makers)
+            ):
+                worker = workers.read(stack)
+                for chain, is_deferred in chains if worker.stack or not stack.frames else ():
+                    is_on_stack = chain.end is End.MUTEX and not chain.is_in_heap
+                    is_private = None if chain.wrappers and stack.frames else True
+                    count = len(chain.wrappers)
+                    path = Path(worker, chain.end, count, is_deferred, is_on_stack, is_private)
+                    self._found[chain.target].append(_Found(path, chain.wrappers))
+        return [replace(r, paths=tuple(path for path, _ in self._list_found(r))) for r in reads]
 
-    def _has_run(self, worker: Worker) -> bool:
-        now, earlier = worker.goroutine, self._first.by_id.get(worker.goroutine.id)
-        if earlier is None:
-            return True
-        then = earlier.goroutine
-        # The count wraps at 256, so it can be the same again. The collector can move a stack.
-        is_woken = then.waiting_since_ns not in (0, now.waiting_since_ns)
-        return is_woken or (then.run_count, then.pc) != (now.run_count, now.pc)
+    def _list_chains(
+        self, finder: ChainFinder, stack: Stack, *, is_maker: bool
+    ) -> Iterator[tuple[Chain, bool]]:
+        """Yield a goroutine's chains that can be a claim, and whether each is deferred."""
+        words = read_words(stack)
+        for index, is_deferred in list_roots(self._process, stack, words):
+            may_go_far = is_deferred or is_maker or stack.frames is None
+            for chain in finder.find(words, index, MAX_WRAPPERS if may_go_far else -1):
+                if chain.end is not End.SESSION or is_maker or stack.frames is None:
+                    yield chain, is_deferred
 
-    def _measure_wait_s(self, worker: Worker) -> float:
-        """Return a lower bound on the time for which a goroutine has not run."""
-        goroutine, last = worker.goroutine, self._last
-        if self._has_run(worker) or not goroutine.is_blocked:
-            return 0.0
-        since_at = self._first.ended_at
-        if goroutine.waiting_since_ns and last.shares_clock:
-            since_at = min(since_at, goroutine.waiting_since_ns / 1e9 + MAX_BACKDATING_S)
-        return max(0.0, last.started_at - since_at)
+    def _list_found(self, read: MutexRead) -> list[_Found]:
+        return self._found[read.mutex.key] + self._found[read.mutex.lease_id]
+
+    def _add_privacy(self, reads: Sequence[MutexRead]) -> list[MutexRead]:
+        claimed = (read for read in reads if any(not p.is_private for p in list_claims(read)))
+        wrappers = {*found.wrappers for read in claimed for found in self._list_found(read)}
+        referrers = find_referrers(self._process, wrappers)
+
+        def complete(found: _Found) -> Path:
+            is_private = found.path.is_private or all(
+                wrapper in referrers and self._is_private(wrapper, referrers[wrapper], found)
+                for wrapper in found.wrappers
+            )
+            return found.path._replace(is_private=is_private)
+
+        return [replace(r, paths=tuple(map(complete, self._list_found(r)))) for r in reads]
+
+    def _is_private(self, wrapper: int, referrers: Referrers, found: _Found) -> bool:
+        process = self._process
+        # A closure starts with its function. Others have it only to call it, as with a `cancel`.
+        is_closure = process.describe_function(process.memory.read_word(wrapper)) is not None
+        if not (is_closure or referrers.objects.issubset(found.wrappers)):
+            return False
+        others = (stack for stack in referrers.stacks if stack.goroutine.id != found.path.worker.id)
+        return not any(self._has_pointer(stack, wrapper) for stack in others)
+
+    def _has_pointer(self, stack: Stack, pointer: int) -> bool:
+        calls, words = [frame.call for frame in stack.frames or ()], read_words(stack)
+        # One on the CPU has a path of its own, and a library's keeper only works for its caller.
+        if not calls or self._process.program.is_dependency(calls):
+            return False
+        return any(words[index] == pointer for index, _ in list_roots(self._process, stack, words))
+
+    def _add_texts(self, reads: Sequence[MutexRead]) -> list[MutexRead]:
+        reads = list(filter(may_have_dropped_mutex, reads))
+        mutexes = [read.mutex for read in reads]
+        keys = find_keys_with_text(self._process, mutexes) if mutexes else ()
+        return [replace(read, has_text=read.mutex.key in keys) for read in reads]

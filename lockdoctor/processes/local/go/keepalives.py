@@ -9,12 +9,14 @@ this module.
 
 import struct
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
 from typing import NamedTuple
 
+from lockdoctor.core.inference.lease_origin import MEMBER_BITS_MASK
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.local.memory import ProcessMemory
-from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
+from lockdoctor.processes.local.words import WORD_BYTES, WordFinder, find_all
 
 _YEAR_1885 = -2_682_288_000
 """The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
@@ -46,7 +48,11 @@ class SearchResult(NamedTuple):
 
 
 def find_kept_alive(
-    memory: ProcessMemory, leases: Collection[LeaseId], value_offset: int, until: float
+    memory: ProcessMemory,
+    leases: Collection[LeaseId],
+    value_offset: int,
+    until: float,
+    members: Collection[int] = (),
 ) -> SearchResult:
     """
     Return which of the leases a Go client in this memory keeps alive.
@@ -58,16 +64,17 @@ def find_kept_alive(
         value_offset: The distance from a map's key to its value in this program.
         until: The deadline, as a time.monotonic() value. At the deadline, the leases found so far
             are returned.
+        members: Search instead for any lease whose ID begins like those of these members.
 
     Raises:
         OSError: The process has exited.
     """
-    finder = WordFinder(leases)
+    find = partial(_find_granted_by, members) if members else WordFinder(leases).find
     entries: dict[LeaseId, list[MapEntry]] = {}
     with_readers: set[LeaseId] = set()
     is_complete = True
     for address, chunk in memory.chunks():
-        for offset, word in finder.find(chunk):
+        for offset, word in find(chunk):
             lease, key_address = LeaseId(word), address + offset
             value_address = key_address + value_offset
             entry = MapEntry(key_address, value_address, memory.read_word(value_address))
@@ -79,6 +86,14 @@ def find_kept_alive(
             is_complete = False
             break
     return SearchResult(entries, is_complete, frozenset(entries.keys() - with_readers))
+
+
+def _find_granted_by(members: Collection[int], chunk: bytes) -> Iterator[tuple[int, int]]:
+    """Yield the offset and value of each aligned word whose top two bytes are a member's."""
+    for bits in {member & MEMBER_BITS_MASK for member in members}:
+        for at in find_all(chunk, bits.to_bytes(2, "little")):
+            if (offset := at + 2 - WORD_BYTES) % WORD_BYTES == 0:
+                yield offset, int.from_bytes(chunk[offset : at + 2], "little")
 
 
 def count_readers(memory: ProcessMemory, address: int) -> int | None:

@@ -10,22 +10,23 @@ import re
 import time
 from collections.abc import Iterator
 from enum import IntEnum
+from itertools import groupby
 from typing import NamedTuple
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.local.go.heap import ARENA_BYTES, GoHeap, Slot
+from lockdoctor.processes.local.go.heap import ARENA_BYTES, PAGE_BYTES, GoHeap, Slot
 from lockdoctor.processes.local.go.program import Call, GoProgram
 from lockdoctor.processes.local.memory import ProcessMemory
-from lockdoctor.processes.local.words import WORD_BYTES
+from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
 from lockdoctor.processes.pprof.goroutines import CLIENT_PACKAGE
 
 OUT_OF_TIME = "reading it took too long"
 
-_CLIENT_LOOP = re.compile(
-    CLIENT_PACKAGE + r"(?:\.\(\*(?:lessor|watch\w+)\)|/concurrency\.NewSession)\."
+_BACKGROUND_LOOP = re.compile(
+    CLIENT_PACKAGE + r"(?:\.\(\*(?:lessor|watch\w+)\)|/concurrency\.NewSession)\.|^runtime\.gc"
 )
 """
-The first functions of the goroutines that the client starts for each session and each watch.
+The first functions of the collector's goroutines, and of the client's for each session and watch.
 
 They run nothing of the program's, and a leak has thousands of them, so they are never unwound.
 """
@@ -94,6 +95,11 @@ class Goroutine(NamedTuple):
         return self.status in _BLOCKED
 
     @property
+    def is_at_rest(self) -> bool:
+        """Whether it has saved its position, unlike one that is on the CPU."""
+        return self.status in _AT_REST
+
+    @property
     def pc(self) -> int:
         return self.syscall_pc if self.status == Status.SYSCALL else self.saved_pc
 
@@ -146,6 +152,9 @@ class GoProcess:
         self.globals = [range(part.start + shift, part.stop + shift) for part in program.globals]
         self._lists_at, main = self._find_goroutine_lists()
         self.heap = GoHeap.find(memory, program, self._read_variables(), main)
+        self.goroutines: list[Goroutine] = []
+        """The last result of `list_goroutines`."""
+        self._pages: dict[tuple[int, ...], list[Goroutine]] = {}
 
     def check_time(self) -> None:
         """Raise a ProcessReadError if the deadline has passed."""
@@ -186,23 +195,29 @@ class GoProcess:
         """Return whether an object is a runtime.p. Since Go 1.22, it starts with its type."""
         return self.program.is_processor_type(self.memory.read_word(slot.start) - self._relocation)
 
-    def describe_start(self, goroutine: Goroutine) -> Call | None:
-        """Return a goroutine's first function."""
-        return self.program.describe_call(goroutine.start_pc + 1 - self._relocation)
+    def describe_function(self, address: int) -> Call | None:
+        """Return the function that starts at an address, if there is one."""
+        return self.program.describe_call(address + 1 - self._relocation)
 
     def list_goroutines(self) -> list[Goroutine]:
-        """Return the live goroutines, without those that the client starts for its own use."""
-        is_wanted: dict[int, bool] = {}
-        goroutines = []
-        for address in self._list_addresses():
+        """Return the live goroutines, without the client's and the collector's own."""
+        record, earlier, self._pages = self.program.goroutine, self._pages, {}
+        # In a large server, most pages of goroutines stay the same from one search to the next.
+        # Decoding only the others halves the time of `python -m tests.benchmarks.go_heap`.
+        for page, addresses in groupby(sorted(self._list_addresses()), (-PAGE_BYTES).__and__):
             self.check_time()
-            goroutine = self.read_goroutine(address)
-            if goroutine.start_pc not in is_wanted:
-                start = self.describe_start(goroutine)
-                is_wanted[goroutine.start_pc] = not (start and _CLIENT_LOOP.search(start.function))
-            if is_wanted[goroutine.start_pc] and goroutine.status not in _GONE:
-                goroutines.append(goroutine)
-        return goroutines
+            data = self.memory.read(page, PAGE_BYTES + record.layout.size)
+            key = hash(data), *addresses
+            self._pages[key] = earlier.get(key) or [
+                Goroutine(at, *record.unpack(data, at - page)) for at in key[1:]
+            ]
+        goroutines = [*own for own in self._pages.values()]
+        starts = {pc: self.describe_function(pc) for pc in {g.start_pc for g in goroutines}}
+        loops = {
+            pc for pc, call in starts.items() if call and _BACKGROUND_LOOP.search(call.function)
+        }
+        self.goroutines = [g for g in goroutines if not (g.start_pc in loops or g.status in _GONE)]
+        return self.goroutines
 
     def _list_addresses(self) -> list[int]:
         for _ in range(_MAX_READS):
@@ -216,9 +231,12 @@ class GoProcess:
                 return addresses
         raise ProcessReadError("its goroutines changed too fast")
 
-    def read_stack(self, goroutine: Goroutine) -> Stack | None:
+    def read_stack(self, goroutine: Goroutine, wanted: WordFinder | None = None) -> Stack | None:
         """
         Copy a goroutine's stack, and unwind it if it holds still.
+
+        Args:
+            wanted: If the stack holds still and has none of these words, the result is None.
 
         Returns:
             None if it has exited, or the stack of a newer goroutine that has its g by now.
@@ -230,11 +248,13 @@ class GoProcess:
                 return None
             sp, end = goroutine.sp, goroutine.stack_end
             is_in_stack = max(goroutine.stack_start, end - _MAX_STACK_BYTES) <= sp < end
-            if goroutine.status in _AT_REST and is_in_stack:
+            if goroutine.is_at_rest and is_in_stack:
                 data = self.memory.read(sp, end - sp)
                 is_still = self.read_goroutine(goroutine.address).position == goroutine.position
                 # A loop of system calls can be in the same position again.
                 is_still = is_still and self.memory.read(sp, end - sp) == data
+                if is_still and wanted and not any(wanted.find(data)):
+                    return None
                 if is_still and (frames := self._unwind(goroutine, data)):
                     return Stack(goroutine, sp, data, frames)
         return self._read_whole_stack(goroutine)

@@ -3,7 +3,7 @@
 import re
 import struct
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, cached_property
 from operator import itemgetter
 from typing import BinaryIO, NamedTuple, Self
 
@@ -47,7 +47,10 @@ class Record(NamedTuple):
         return cls(struct.Struct(layout), itemgetter(*map(ordered.index, fields)))
 
     def read(self, memory: ProcessMemory, address: int) -> Sequence[int]:
-        return self.reorder(self.layout.unpack(memory.read(address, self.layout.size)))
+        return self.unpack(memory.read(address, self.layout.size), 0)
+
+    def unpack(self, data: bytes, offset: int) -> Sequence[int]:
+        return self.reorder(self.layout.unpack_from(data, offset))
 
 
 class Call(NamedTuple):
@@ -79,6 +82,9 @@ class GoProgram:
         layouts.require_tested(build)
         self.arena_spans = layouts.find_arena_spans_offset(build)
         self._own_roots = {"main", *(module.partition("/")[0] for module in build.modules)}
+        self._lists_defers = build.minor_version <= layouts.LAST_WITH_LISTED_DEFERS
+        self._main = "(?:" + "|".join(map(re.escape, ("main", *build.modules[:1]))) + ")[./]"
+        """Matches the start of a function's name in the main module."""
         self.describe_call = cache(self._describe_call)
         self.find_pointers = cache(self._find_pointers)
         self.is_processor_type = cache(self._is_processor_type)
@@ -145,12 +151,31 @@ class GoProgram:
         self.deferred_call = Record.of(
             *itemgetter("fn", "link")(self._find_struct("link", "fn", "heap"))
         )
-        self.channel_receivers = self._find_struct("recvq", "sendq")["recvq"].offset
+        channel = self._find_struct("recvq", "sendq")
+        self.channel_receivers = channel["recvq"].offset
+        self.channel_timer = channel["timer"].offset if "timer" in channel else None
+        """The offset of hchan.timer, which Go 1.23 added."""
+        self.timer_due = self._find_struct("period", "when", "seq")["when"].offset
+        self.goroutine_waits = Record.of(word_in("timer", 0), word_in("waiting", 0))
+        """Reads the timer of a goroutine's Sleep, and the sudog of its first channel."""
+        sudog = self._find_struct("waitlink", "isSelect")
+        self.waited_channel = Record.of(Field(sudog["c"].offset, WORD_BYTES), sudog["waitlink"])
+        """Reads a sudog's channel, and the sudog of the next case of its `select`."""
         session = self._find_session()
         self.session_done = session["donec"].offset if session else None
         """The offset of Session.donec; None unless the program has exactly one known Session."""
         self.has_session_context = "ctx" in session
         """Whether the program can have Session.Ctx, which client 3.6 added."""
+        self.keepalive_requests = self._find_messages("etcdserverpb.LeaseKeepAliveRequest")
+        """The offset of the lease's ID in a keepalive's request, and the size of that."""
+        self.keepalive_replies = self._find_messages(
+            "etcdserverpb.LeaseKeepAliveResponse", "clientv3.LeaseKeepAliveResponse"
+        )
+        """Likewise for gRPC's reply, and for the client's copy of it."""
+
+    def _find_messages(self, *names: str) -> list[tuple[int, int]]:
+        structs = (found for name in names for found in self._image.find_named(name, self._types))
+        return [(fields["ID"].offset, size) for fields, size in structs if "ID" in fields]
 
     def _find_session(self) -> dict[str, Field]:
         # A Session of another shape would never be found, and so would always look dropped.
@@ -203,13 +228,15 @@ class GoProgram:
         address = return_address - 1 - self._text
         try:
             function = self._table.find_function(address)
-            return self._table.read_pointers(function, address, self._function_data)
+            return self._table.read_pointers(
+                function, address, self._function_data, lists_defers=self._lists_defers
+            )
         except DAMAGE_ERRORS:
             return FramePointers((), ())
 
     def _is_processor_type(self, address: int) -> bool:
         """Return whether this is the type descriptor of runtime.p."""
-        return {"runqhead", "mcache"} <= self._image.read_field_names(address)
+        return {"runqhead", "mcache"} <= self._image.read_struct(address).keys()
 
     def _is_application(self, function: str) -> bool:
         # The standard library's paths have no domain, but neither has a module named `orders`.
@@ -222,5 +249,18 @@ class GoProgram:
         frames = [
             frame for call in calls for frame in call.frames if self._is_application(frame.function)
         ]
-        own = [frame for frame in frames if not DEPENDENCY.search(frame.directory)]
-        return tuple(own or frames)
+        return tuple(filter(self._is_own, frames)) or tuple(frames)
+
+    def _is_own(self, frame: Frame) -> bool:
+        # After `go install module@version`, the main module's directory has a version too.
+        return not DEPENDENCY.search(frame.directory) or bool(re.match(self._main, frame.function))
+
+    def is_dependency(self, calls: Sequence[Call]) -> bool:
+        """Return whether a stack has only other modules' code, in a program that has its own."""
+        frames = self.select_own_frames(calls)
+        return bool(frames) and not self._is_own(frames[0]) and self._has_own_code
+
+    @cached_property
+    def _has_own_code(self) -> bool:
+        """Whether the main module is more than a `main` that calls a dependency."""
+        return self._table.has_name(rf"(?!main\.(?:main|init)\b){self._main}".encode())

@@ -1,7 +1,8 @@
 // Command bakery mixes leaked sessions with healthy ones that look the same in etcd.
 //
-// Usage: bakery ENDPOINT leaky|healthy. It prints one JSON event per line. On SIGUSR1, it uses each
-// healthy session, and reports how many still work and how many goroutines it has.
+// Usage: bakery ENDPOINT leaky|healthy [USER PASSWORD]. It prints one JSON event per line. On
+// SIGUSR1, it uses each healthy session, and reports how many still work and how many goroutines it
+// has.
 package main
 
 import (
@@ -84,7 +85,11 @@ func report(client *clientv3.Client, event string) {
 func main() {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR1)
-	client, err := clientv3.New(clientv3.Config{Endpoints: os.Args[1:2]})
+	config := clientv3.Config{Endpoints: os.Args[1:2]}
+	if len(os.Args) > 3 {
+		config.Username, config.Password = os.Args[3], os.Args[4]
+	}
+	client, err := clientv3.New(config)
 	check(err)
 	for range poolSize {
 		inGoroutine(func() { pool = append(pool, newSession(client)) })

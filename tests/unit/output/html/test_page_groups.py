@@ -83,11 +83,9 @@ def test_deadlock_is_explained_once_with_one_command_and_each_wait():
 def test_card_has_the_fact_on_its_holder_and_only_the_heading_explains_it():
     text = to_text(render(with_holds(TWELVE_HOLDS)))
 
-    assert "/ovens/2 Waiting for 14m+ in send (probe.go:45) < preheat (ovens.go:57). Holder" in text
+    assert "/ovens/2 Waiting 14m+ in send (probe.go:45) < preheat (ovens.go:57). Holder" in text
     assert "/orders/7 Session dropped." in text
-    assert [text.count(words) for words in ("no longer call", "ran during", "not expire")] == [
-        1
-    ] * 3
+    assert [text.count(words) for words in ("no longer call", "soon will", "not expire")] == [1] * 3
 
 
 def test_large_group_leaves_room_for_the_others_and_for_each_link_of_the_banner(tmp_path: Path):

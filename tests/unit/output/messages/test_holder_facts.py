@@ -1,13 +1,20 @@
 """What a holder's fact says, and which group it puts its lock in."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holder_state import MIN_HANG_S, HolderFact, HolderState
+from lockdoctor.core.evidence.holder_state import MIN_HANG_S, HolderFact, HolderState, StartedGroup
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.report.findings import SessionWaits
 from lockdoctor.output.messages.groups import group_locks, summarize_findings
-from lockdoctor.output.messages.holder_facts import describe_holder_state, format_stack
+from lockdoctor.output.messages.holder_facts import (
+    describe_holder_in_full,
+    describe_holder_state,
+    format_stack,
+    wrap_lines,
+)
 from lockdoctor.output.messages.situations import Situation
 from tests.support.factories.offers import HOLDS_BY_SITUATION, a_hold
 from tests.support.factories.report_examples import a_deadlock, leaked_sessions
@@ -23,6 +30,11 @@ DROPPED = HolderState(fact=HolderFact.SESSION_DROPPED)
 MUTEX_DROPPED = HolderState(fact=HolderFact.MUTEX_DROPPED)
 HUNG = HolderState(fact=HolderFact.WAITING, waited_s=MIN_HANG_S, stack=STACK)
 RAN = HolderState(fact=HolderFact.RAN, stack=STACK)
+
+HTTP, GROUP = "for an HTTP reply", "for a WaitGroup"
+SELECT, SEND = "on several channels", "to send on a channel"
+QUERIES = StartedGroup(3, HTTP, (Frame("main.query", "bank.go:32"),))
+SENDER = StartedGroup(1, SEND, (Frame("main.feed.func1", "bank.go:9"),))
 
 
 def situations(*locks, **fields):
@@ -40,10 +52,34 @@ def situations(*locks, **fields):
         (RAN, f"Ran during the scan, now in {CALLS}."),
         (replace(RAN, stack=()), "Ran during the scan."),
         (replace(RAN, fact=HolderFact.WAITS_FOR_LOCK), f"Waiting for another lock in {CALLS}."),
-        (replace(HUNG, waited_s=899.0), f"Waiting for 14m+ in {CALLS}."),
+        (replace(HUNG, waited_s=899.0), f"Waiting 14m+ in {CALLS}."),
+        (replace(HUNG, waited_s=9.0, wait=HTTP), f"Waiting {HTTP} in {CALLS}."),
+        (replace(HUNG, wait=GROUP), f"Waiting 60s+ {GROUP} in {CALLS}. Others may do the work."),
         (
-            replace(HUNG, waited_s=31.9, has_running_children=True),
-            f"Waiting for 31s+ in {CALLS}, but goroutines that it started are running.",
+            replace(HUNG, wait=SELECT, timer_s=839.7),
+            f"Waiting 60s+ {SELECT} in {CALLS}. A timer is due in 14m.",
+        ),
+        (replace(RAN, timer_s=0.2), f"Ran during the scan, now in {CALLS}."),
+        (replace(RAN, age_s=41.2), f"Ran 41s ago, now in {CALLS}."),
+        (replace(HUNG, age_s=41.2), f"Waiting 60s+ in {CALLS}, as of 41s ago."),
+        (
+            replace(HUNG, wait=GROUP, started=(QUERIES,)),
+            (
+                f"Waiting 60s+ {GROUP} in {CALLS}.\n"
+                f"It started 3 goroutines that wait {HTTP} in query (bank.go:32)."
+            ),
+        ),
+        (
+            replace(HUNG, wait=GROUP, started=(QUERIES, SENDER, QUERIES)),
+            (
+                f"Waiting 60s+ {GROUP} in send (probe.go:45). It started 3 goroutines that"
+                f" wait {HTTP} in query (bank.go:32), and 1 {SEND} in feed (bank.go:9),"
+                " and 3 more."
+            ),
+        ),
+        (
+            replace(HUNG, started=(StartedGroup(2, "", (), has_run=True),), has_more_started=True),
+            f"Waiting 60s+ in {CALLS}.\nIt started 2 goroutines that ran, and more.",
         ),
     ],
 )
@@ -65,6 +101,33 @@ def test_function_is_named_without_its_package_and_escaped(function, name):
     assert format_stack([Frame(function, "a.go:1")]) == f"{name} (a.go:1)"
 
 
+def test_closure_is_dropped_only_if_its_function_is_next_and_show_has_every_call():
+    names = "bake.func2", "bake", "retry", "serve.func1", "serve", "loop.func1", "main"
+    state = HolderState(stack=tuple(Frame(f"main.{name}", "") for name in names))
+
+    assert describe_holder_state(state) == "In bake.func2 < bake < retry < serve."
+    assert describe_holder_in_full(state) == f"In {' < '.join(names)}."
+
+
+NAMES = st.text("abcdefgh", min_size=3, max_size=20)
+FRAMES = st.builds(lambda name, file: Frame(f"main.{name}", f"{file[:12]}.go:123"), NAMES, NAMES)
+WAITS = st.sampled_from([HTTP, GROUP, SELECT, SEND])
+
+
+@given(
+    st.lists(FRAMES, min_size=1, max_size=12),
+    st.lists(st.builds(StartedGroup, st.integers(1, 999), WAITS, st.tuples(FRAMES)), max_size=5),
+    WAITS,
+)
+def test_facts_take_two_lines_and_keep_both_innermost_calls(stack, started, wait):
+    state = replace(HUNG, stack=tuple(stack), wait=wait, started=tuple(started))
+
+    text = describe_holder_state(state)
+
+    assert len(wrap_lines(text)) <= 2
+    assert all(frame.place in text for frame in (stack[0], *(g.stack[0] for g in started[:1])))
+
+
 def test_names_from_a_binary_are_bounded_and_keep_the_line():
     text = format_stack([Frame("main." + "f" * 9000, "\n" * 9000 + "a.go:17")])
 
@@ -81,9 +144,12 @@ def test_names_from_a_binary_are_bounded_and_keep_the_line():
         (HUNG, Situation.HUNG),
         (RAN, Situation.RAN),
         (replace(HUNG, waited_s=MIN_HANG_S - 1), Situation.LONG_HOLD),
-        (replace(HUNG, has_running_children=True), Situation.LONG_HOLD),
+        (replace(HUNG, may_have_busy_children=True), Situation.LONG_HOLD),
         (HolderState(fact=HolderFact.WAITS_FOR_LOCK), Situation.LONG_HOLD),
         (HolderState(stack=STACK), Situation.LONG_HOLD),
+        (replace(HUNG, waited_s=MIN_HANG_S - 1, timer_s=MIN_HANG_S - 1), Situation.RAN),
+        (replace(HUNG, waited_s=MIN_HANG_S - 1, timer_s=MIN_HANG_S), Situation.LONG_HOLD),
+        (replace(HUNG, timer_s=1.0), Situation.HUNG),  # the timeout of a hang
     ],
 )
 def test_fact_regroups_a_plain_long_hold(state, situation):

@@ -10,7 +10,9 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.holder import describe_source_gaps
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.show import show_parts
+from lockdoctor.processes.correlate import add_local_evidence
 from lockdoctor.processes.pprof.pprof_source import PprofProcesses, parse_target
+from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.factories.output import page
 from tests.support.factories.processes import a_process, goroutine_counts
@@ -100,7 +102,8 @@ def test_holders_share_one_step_that_names_each_port_once():
 
 def test_processes_that_could_not_be_read_share_one_line_for_each_cause():
     swapped = replace(go(9), why_unread="some of its memory is swapped out")
-    report = report_with(go(7), go(8), swapped, replace(go(10), why_unread=""))
+    found = ProcessData(local=(go(7), go(8), swapped, replace(go(10), why_unread="")))
+    report = add_local_evidence(report_with(), found)
 
     first, second = describe_source_gaps(report)
 

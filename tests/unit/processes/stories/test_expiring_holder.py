@@ -19,7 +19,7 @@ class Host:
         self.process = process
         monkeypatch.setattr(LocalProcesses, "search", self.search)
 
-    async def search(self, leases, _client_urls):
+    async def search(self, leases, *_):
         found = replace(self.process, leases=frozenset(leases if self.process.is_go else ()))
         return ProcessData(local=(found,), further_search=self)
 

@@ -3,13 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState, StartedGroup
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess
 from lockdoctor.errors import ClusterError
 from lockdoctor.processes.local.local_source import LocalProcesses
 from lockdoctor.processes.source_types import ProcessData
 
 LEAK = HolderState(fact=HolderFact.MUTEX_DROPPED)
+STACK = Frame("main.send", "probe.go:45", "/src"), Frame("main.preheat", "ovens.go:57", "/src")
+QUERY = StartedGroup(3, "for an HTTP reply", STACK[:1])
 
 
 class Host:
@@ -21,7 +23,7 @@ class Host:
         self.read_at, self.mutexes = [], {}
         monkeypatch.setattr(LocalProcesses, "search", self.search)
 
-    async def search(self, leases, _client_urls):
+    async def search(self, leases, *_):
         process = LocalProcess(
             pid=7, program="app", user="app", is_go=True, leases=frozenset(leases)
         )
@@ -34,7 +36,8 @@ class Host:
         self.read_at.append(self._clock.now())
         self.mutexes = {mutex.key.rpartition(b"/")[0].decode(): mutex for mutex in mutexes}
         self.during_read()
-        holders = {mutex.key: self.state for mutex in mutexes if self.state}
+        asked = (mutex for mutex in mutexes if self.state and mutex.is_in_question)
+        holders = {mutex.key: mutex.recent or self.state for mutex in asked}
         return replace(found, holders=holders, further_search=None)
 
 
@@ -87,15 +90,61 @@ def test_registration_on_the_lease_is_a_key_with_a_value(incident, host, has_reg
     assert host.mutexes["/l/job"].has_key_with_value == has_registration
 
 
-@pytest.mark.parametrize("fact", [HolderFact.RAN, HolderFact.WAITING])
-def test_follow_up_knows_that_a_job_ran(incident, host, fact):
-    incident.lock("/l/job")
-    host.state = HolderState(fact=fact, waited_s=10)
+def test_wait_that_was_given_up_shows_that_a_session_is_reused(incident, host):
+    lease = incident.lock("/l/job")
+    incident.lock("/l/busy")
+    soon(incident, lambda: incident.lock("/l/busy", lease))
+    incident.cluster.at(incident.cluster.now + 6, lambda: incident.unlock("/l/busy", lease))
+
     incident.run("scan /l/ --local")
+
+    assert host.mutexes["/l/job"].is_session_reused
+
+
+def test_holder_of_a_busy_lock_is_not_searched(incident, host):
+    incident.lock("/l/job")
+    lease = incident.cluster.session(15)
+    soon(incident, lambda: incident.job("/l/short", lease))
+    incident.cluster.at(incident.cluster.now + 9, lambda: incident.lock("/l/short", lease))
+
+    incident.run("scan /l/ --local")
+
+    asked = {name: mutex.is_in_question for name, mutex in host.mutexes.items()}
+    assert asked == {"/l/job": True, "/l/short": False}
+
+
+@pytest.mark.parametrize(
+    ("state", "is_stored"),
+    [
+        (HolderState(fact=HolderFact.RAN, stack=STACK), True),
+        (HolderState(fact=HolderFact.WAITING, waited_s=10, stack=STACK, started=(QUERY,)), True),
+        (HolderState(fact=HolderFact.WAITING, waited_s=9, stack=STACK), False),
+        (LEAK, False),
+    ],
+)
+def test_follow_up_knows_what_the_scan_saw_and_when(incident, host, state, is_stored):
+    incident.lock("/l/job")
+    host.state = state
+    incident.run("scan /l/ --local")
+    incident.cluster.clock.advance(40)
 
     incident.run("show /l/job --local")
 
-    assert host.mutexes["/l/job"].has_run_recently == (fact is HolderFact.RAN)
+    expected = replace(state, stack=STACK[:1], age_s=pytest.approx(40, abs=2))
+    assert host.mutexes["/l/job"].recent == (expected if is_stored else None)
+
+
+def test_fact_that_follow_ups_repeat_gets_older_and_expires(incident, host):
+    incident.lock("/l/job")
+    host.state, ages = HolderState(fact=HolderFact.RAN), []
+    incident.run("scan /l/ --local")
+
+    for _ in range(3):
+        incident.cluster.clock.advance(260)
+        incident.run("scan /l/ --local --all")
+        ages.append((recent := host.mutexes["/l/job"].recent) and round(recent.age_s, -2))
+
+    assert ages == [300, 500, None]
 
 
 @pytest.mark.parametrize("is_released", [True, False])

@@ -276,14 +276,12 @@ def test_fix_for_a_session_leak_asks_for_a_restart_only_if_no_step_ends_it(kept,
 
 
 @pytest.mark.parametrize("has_stack", [True, False])
-def test_fix_does_not_suggest_revoke_while_a_goroutine_has_the_lock(has_stack):
+def test_hold_that_a_goroutine_still_has_gets_no_fix_for_a_leak(has_stack):
     report = with_local(process(1, HELD), report=with_code_lists(with_evidence(leaking_code())))
     state = HolderState(fact=HolderFact.RAN, stack=(Frame("main.merge", "orders.go:81"),))
     lock = replace(report.lock_groups[0], holder_state=state if has_stack else None)
 
-    fix = dict(lines(replace(report, lock_groups=(lock,))))["Fix"]
-
-    assert ("revoke" in fix) is not has_stack
+    assert ("Fix" in dict(lines(replace(report, lock_groups=(lock,))))) is not has_stack
 
 
 def test_an_address_is_never_the_program_to_restart():

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.process_data import SessionCreator, SessionState
 from lockdoctor.remediation.cautions import LOOKS_DROPPED
 from lockdoctor.scan.leases.lease_use_watch import MAX_WATCHED_BYTES
@@ -211,6 +213,105 @@ def test_kept_id_overrules_the_replay_only_at_a_prompt(incident, host, flags, ty
     assert (keys_of(incident), incident.cluster.lease_ids) == (set(), {lease} if typed else set())
 
 
+@pytest.mark.parametrize(("flags", "typed"), [("", "/l/job\n"), ("--yes", None)])
+def test_session_of_a_process_that_never_collected_is_kept_only_at_a_prompt(
+    incident, host, flags, typed
+):
+    lease = hold(incident, host, None)
+    host.change(PID, has_never_collected=True)
+
+    incident.run(f"revoke /l/job --local --max-hold 3s {flags}", typed)
+
+    assert (keys_of(incident), incident.cluster.lease_ids) == (set(), {lease} if typed else set())
+
+
+@pytest.mark.parametrize("command", ["scan /l/", "show /l/job", "scan /l/ /m/"])
+@pytest.mark.parametrize("has_never_collected", [True, False])
+def test_hold_without_a_fact_says_if_go_has_not_collected(
+    incident, host, command, has_never_collected
+):
+    hold(incident, host, None)
+    incident.lock("/m/other")
+    host.change(PID, has_never_collected=has_never_collected)
+
+    screen = unwrapped(incident.run(f"{command} --local"))
+
+    assert screen.count("Go has not collected garbage") == has_never_collected
+    assert "--source" in screen or not has_never_collected
+
+
+def test_lock_that_is_dropped_while_its_lease_is_not_loses_only_the_key(incident, host):
+    lease = hold(incident, host, SessionState.ID_KEPT)
+    host.set_holder_state("/l/job", HolderState(fact=HolderFact.SESSION_DROPPED))
+
+    screen = incident.run("revoke /l/job --local", "/l/job\n")
+
+    assert (STATE in screen, keys_of(incident), incident.cluster.lease_ids) == (
+        True,
+        set(),
+        {lease},
+    )
+
+
+# Time runs out
+
+
+def run_out_of_time(host, pid=PID):
+    host.change(pid, why_unread="reading it took too long", is_cut_short=True)
+
+
+@pytest.mark.parametrize("state", [None, SessionState.ID_KEPT, SessionState.TOO_NEW])
+def test_script_spares_the_sessions_of_a_process_for_which_time_ran_out(incident, host, state):
+    pool = open_sessions(incident, host, 3, state)
+    open_sessions(incident, host, 3, DROPPED)
+    open_sessions(incident, host, 3, state, OTHER_PID)
+    run_out_of_time(host)
+
+    incident.run("revoke --sessions -p /l/ --local --force --yes")
+
+    assert incident.cluster.lease_ids == pool
+
+
+@pytest.mark.parametrize("is_failure", [True, False])
+def test_script_spares_any_session_if_the_search_for_processes_failed(incident, host, is_failure):
+    pool = {incident.cluster.session(15) for _ in range(3)}
+    gap = CoverageGap(what=ProcessPart("app (pid 9)"), count=None, why="…", is_failure=is_failure)
+    host.gaps = (gap,)
+
+    incident.run("revoke --sessions -p /l/ --local --force --yes")
+
+    assert incident.cluster.lease_ids == (pool if is_failure else set())
+
+
+def test_script_deletes_only_the_key_if_time_ran_out(incident, host):
+    lease = hold(incident, host, None)
+    run_out_of_time(host)
+
+    incident.run("revoke /l/job --local --max-hold 3s --yes")
+
+    assert (keys_of(incident), incident.cluster.lease_ids) == (set(), {lease})
+
+
+@pytest.mark.parametrize(
+    ("is_cut_short", "first_line", "status"),
+    [(True, "Incomplete: could not read the sessions", 3), (False, "1 Go process could not be", 0)],
+)
+def test_scan_says_first_that_a_process_was_not_read(
+    incident, host, is_cut_short, first_line, status
+):
+    (lease,) = open_sessions(incident, host, 1)
+    for second in range(1, 60):
+        incident.cluster.at(incident.cluster.now + second, partial(incident.job, "/l/job", lease))
+    open_sessions(incident, host, 8)
+    host.change(PID, why_unread="some reason", is_cut_short=is_cut_short)
+
+    screen = incident.run("scan /l/ --local")
+
+    assert (first_line in screen.splitlines()[0], incident.status) == (True, status)
+    (unseen,) = incident.json("scan /l/ --local")["unseen"]
+    assert (f"pid {PID}" in unseen["what"], unseen["why"]) == (True, "some reason")
+
+
 def test_plan_that_spares_a_kept_id_tells_a_script_to_do_the_same(incident, host):
     hold(incident, host, SessionState.ID_KEPT)
 
@@ -235,7 +336,9 @@ def test_one_question_for_each_process_covers_only_its_dropped_sessions(incident
 
     assert (incident.cluster.lease_ids, screen.count("Press Enter")) == (left, 2)
     assert f"[1/2] Revoke the 55 sessions that app{PID} (pid {PID}) has dropped?" in screen
-    assert re.findall(r"Left (\d+) leases", screen) == ["4", "2", "3"]
+    assert re.findall(r"Left (\d+) lease", screen) == ["3", "1", "2", "3"]
+    assert "1 lease that the program may still use by its ID" in screen
+    assert "To end leaked ones, try again in two minutes, or restart it." in screen
     assert ("--force" in screen, "restart it, or set" in screen) == (False, False)
 
 
@@ -243,7 +346,7 @@ def test_one_question_for_each_process_covers_only_its_dropped_sessions(incident
     ("state", "advice"),
     [
         (KEPT, "restart it, or set max_idle_session"),
-        (SessionState.ID_KEPT, "restart it, or set max_idle_session"),
+        (SessionState.ID_KEPT, "try again in two minutes, or restart it"),
         (SessionState.TOO_NEW, "Scan again in two minutes"),
     ],
 )
@@ -286,13 +389,13 @@ def test_plan_suggests_no_script_that_would_end_a_session_that_it_leaves(inciden
 
 
 @pytest.mark.parametrize("state", [*SessionState])
-def test_forced_script_spares_only_a_session_that_has_survived(incident, host, state):
+def test_forced_script_spares_only_a_session_that_may_have_survived(incident, host, state):
     leases = open_sessions(incident, host, 2, state)
     open_sessions(incident, host, 3, DROPPED)
 
     incident.run(f"{SESSIONS} --force --yes")
 
-    assert incident.cluster.lease_ids == (leases if state is KEPT else set())
+    assert incident.cluster.lease_ids == (leases if state in {KEPT, SessionState.UNREAD} else set())
 
 
 @pytest.mark.parametrize(("flags", "typed"), [("", "3\n4\n"), ("--force --yes", None)])
@@ -358,6 +461,18 @@ def test_kept_session_can_be_named_but_force_is_not_suggested(incident, host, fl
     screen = incident.run(f"revoke {lease:x} --local {flags}", None if flags else f"{lease:x}\n")
 
     assert (not incident.cluster.lease_ids, "--force" in screen) == (is_revoked, False)
+
+
+@pytest.mark.parametrize("state", [SessionState.TOO_NEW, None])
+def test_growing_leak_blames_new_session_only_if_the_process_has_sessions(incident, host, state):
+    open_sessions(incident, host, 20, state)
+    for second in range(1, 60):
+        open_more = partial(open_sessions, incident, host, 1, state)
+        incident.cluster.at(incident.cluster.now + second, open_more)
+
+    screen = unwrapped(incident.run("scan /l/ --local"))
+
+    assert ("request handler" in screen, "NewSession" in screen) == (True, state is not None)
 
 
 # A profile's guess

@@ -175,7 +175,7 @@ def test_process_that_took_the_lease_over_replaces_the_one_that_exited(incident)
 class SearchDuringHandover(Search):
     """A --local that finds every lease in two processes."""
 
-    async def search(self, leases, cluster):
+    async def search(self, leases, cluster, _members):
         old, new = [await Search(pid).search(leases, cluster) for pid in (4711, 5000)]
         return replace(old, local=(*old.local, *new.local))
 

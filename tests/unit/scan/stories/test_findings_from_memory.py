@@ -105,7 +105,7 @@ def test_pile_up_stays_one_finding(incident, host, state, confidence):
         (HUNG, True),
         (SessionState.ID_KEPT, False),
         (HolderState(fact=HolderFact.WAITING, waited_s=59.0), False),
-        (HolderState(fact=HolderFact.WAITING, waited_s=900.0, has_running_children=True), False),
+        (HolderState(fact=HolderFact.WAITING, waited_s=900.0, may_have_busy_children=True), False),
         (HolderState(fact=HolderFact.RAN), False),
         (HolderState(fact=HolderFact.WAITS_FOR_LOCK), False),
         (HolderState(stack=STACK), False),

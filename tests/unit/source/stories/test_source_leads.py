@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeUndecided, CreatorState, LeakingCode, StillRunning
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
 from lockdoctor.core.locks.locks import Recipe
@@ -302,6 +303,15 @@ def test_profile_that_cannot_decide_keeps_the_lead():
     assert fact(report, CodeUndecided).handed_on[0].function == "stores"
     assert screen(report).startswith(screen(scan(STORES + RESERVE)).partition(" Fix:")[0])
     assert "Not confirmed" in screen(report)
+
+
+def test_holder_with_a_known_stack_gets_no_doubt_and_no_fix_for_another_function():
+    report = scan(STORES + RESERVE, creator=exited())
+    state = HolderState(fact=HolderFact.RAN, stack=(Frame("main.merge", "orders.go:81"),))
+    report = replace(report, lock_groups=(replace(report.lock_groups[0], holder_state=state),))
+
+    assert "Not confirmed" not in screen(report)
+    assert "Fix:" not in screen(report)
 
 
 def test_stack_through_another_caller_drops_the_lead():

@@ -5,8 +5,9 @@ import socket
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState, StartedGroup
 from lockdoctor.core.evidence.process_data import Frame, LogLocation, SeenReplies
 from lockdoctor.output.messages.holder_facts import describe_holder_state
 from tests.support.commands.incident import unwrapped
@@ -54,7 +55,40 @@ def test_each_command_words_the_fact_and_stack_alike_without_source(incident, ho
 
     screen = unwrapped(incident.run(f"{command} --local", "\n"))
 
-    assert screen.count("Waiting for 14m+ in send (probe.go:45) < preheat (ovens.go:57)") == 1
+    assert screen.count("Waiting 14m+ in send (probe.go:45) < preheat (ovens.go:57)") == 1
+
+
+@pytest.mark.parametrize("command", ["scan /l/", "show /l/a", "revoke /l/a"])
+def test_each_command_shows_the_line_of_a_blocked_producer(incident, host, command, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "100")
+    start_holder(incident, host)
+    incident.lock("/l/b")
+    producer = StartedGroup(1, "to send on a channel", (Frame("main.bake.func1", "ovens.go:55"),))
+    host.set_holder_state("/l/a", replace(HUNG, wait="for a WaitGroup", started=(producer,)))
+
+    screen = incident.run(f"{command} --local", "\n")
+
+    line = "It started 1 goroutine that waits to send on a channel in bake (ovens.go:55)."
+    assert line in [text.strip()[: len(line)] for text in screen.splitlines()]
+    assert len(screen.partition("Revoke /l/a")[2].partition("Press Enter")[0].splitlines()) <= 7
+
+
+@pytest.mark.parametrize(
+    ("state", "is_there"),
+    [
+        (HUNG, True),
+        (replace(HUNG, fact=HolderFact.RAN), True),
+        (HolderState(fact=HolderFact.MUTEX_DROPPED), False),
+        (None, False),
+    ],
+)
+def test_result_says_that_a_freed_holders_goroutine_is_still_there(incident, host, state, is_there):
+    start_holder(incident, host)
+    host.set_holder_state("/l/a", state)
+
+    skipped, freed = (incident.run("revoke /l/a --local", typed) for typed in ("\n", "/l/a\n"))
+
+    assert ("still there" in skipped, unwrapped(freed).count("still there")) == (False, is_there)
 
 
 def test_saved_plan_has_neither_the_fact_nor_the_stack(incident, host):

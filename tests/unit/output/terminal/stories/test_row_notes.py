@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodePlace
-from lockdoctor.core.evidence.holder_state import HolderFact, HolderState
+from lockdoctor.core.evidence.holder_state import HolderFact, HolderState, StartedGroup
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, LogLocation
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, Role, StackBasis
 from lockdoctor.output.html.page import render_overview
@@ -56,7 +56,7 @@ def test_stack_needs_no_source_and_replaces_places_and_a_dumps_stack():
     lock, dumped = a_hold("a", holder_state=HUNG), (ListedStack(DUMPED, StackBasis.FUNCTION),)
     report = with_code(lock, LEAKS, stacks=dumped)
 
-    assert notes_of(report) == notes_of(with_code(lock)) == ["Waiting for 14m+ in send (a.go:45)."]
+    assert notes_of(report) == notes_of(with_code(lock)) == ["Waiting 14m+ in send (a.go:45)."]
     assert "send (a.go:45)" in block_text(report)
     assert "outload" not in block_text(report)
 
@@ -134,6 +134,45 @@ def test_one_hung_lock_is_called_kept_alive_only_after_a_keepalive(renewals, wai
     assert "It may be hung" in screen
 
 
+def test_finding_is_the_last_thing_to_be_cut_and_no_helper_is_named():
+    leaks = replace(LEAKS, function="AllocateBerth", fact="can return at line 73 without unlock")
+    others = [replace(DEFERRED, function=f"RenumberEveryBerth{n}", line=n) for n in range(3)]
+    helper = ListedPlace("lock.go", 9, "lockByName", role=Role.HELPER)
+    holds = [
+        Hold(f"/l/{name}", Process("app", 7, "a.log"), None, (*others, leaks, helper))
+        for name in string.ascii_lowercase[:MAX_ROWS]
+    ]
+    holds = [
+        hold._replace(
+            places=(replace(hold.places[0], function=hold.name[-1] * 20), *hold.places[1:])
+        )
+        for hold in holds
+    ]
+
+    notes = notes_of(with_holds(holds))
+
+    assert len(notes) == MAX_ROWS
+    assert all(re.match(r"AllocateBerth .*can return at line 73 without unlock", n) for n in notes)
+    assert "lockByName" not in " ".join(notes_of(with_code(a_hold("a"), DEFERRED, helper)))
+
+
+def test_goroutines_that_a_holder_started_get_a_line_beside_any_number_of_rows():
+    started = StartedGroup(1, "to send on a channel", (Frame("main.bake.func1", "ovens.go:55"),))
+    states = (
+        replace(HUNG, stack=(Frame(f"main.f{n}", "a.go:45"),) * 9, started=(started,))
+        for n in range(MAX_ROWS)
+    )
+    locks = (a_hold(chr(ord("a") + n), holder_state=state) for n, state in enumerate(states))
+
+    notes = notes_of(a_report(*locks, local_processes=()))
+
+    assert (
+        notes[1::2]
+        == ["It started 1 goroutine that waits to send on a channel in bake (ovens.go:55)."]
+        * MAX_ROWS
+    )
+
+
 def test_long_remark_is_cut_to_its_line():
     notes = [RowNote(remarks=(f"Remark {number} " + "goes on " * 20,)) for number in range(3)]
 
@@ -168,7 +207,7 @@ def test_folded_row_has_the_shortest_wait_and_only_a_stack_that_all_its_locks_sh
         screen = page(scan_parts(a_report(*locks, local_processes=())), 100)
         return re.search(r"cart/\* .*\n(.*)", screen)[1]
 
-    assert last_note(HUNG) == "  Waiting for 14m+ in send (a.go:45)."
+    assert last_note(HUNG) == "  Waiting 14m+ in send (a.go:45)."
     assert last_note(replace(HUNG, stack=(Frame("main.other", "a.go:9"),))) == ""
 
 
@@ -178,9 +217,9 @@ def test_one_finding_and_the_web_page_have_the_same_fact():
 
     markup = "".join(map(str, filter(None, render_overview(with_code(lock)))))
 
-    assert "State: Waiting for 14m+ in <b> (a.go:45)." in unwrapped(page(scan_parts(alone)))
+    assert "State: Waiting 14m+ in <b> (a.go:45)." in unwrapped(page(scan_parts(alone)))
     assert "Hung, or waiting for something slow?" in markup
-    assert "Waiting for 14m+ in &lt;b&gt; (a.go:45)." in markup
+    assert "Waiting 14m+ in &lt;b&gt; (a.go:45)." in markup
 
 
 def test_process_with_several_logs_and_locks_is_listed_once():
@@ -251,7 +290,7 @@ def assert_keeps_its_limits(report):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_twelve_holds_of_seven_processes_fit_and_name_each_function(seed):
+def test_twelve_holds_of_seven_processes_fit_with_each_call_and_finding(seed):
     holds = Generator(seed).holds(hold_count=12, process_count=7, deepest=2)
 
     screen = assert_keeps_its_limits(with_holds(holds))
@@ -261,7 +300,9 @@ def test_twelve_holds_of_seven_processes_fit_and_name_each_function(seed):
         assert hold.name in screen
         assert hold.process.log in screen
         functions = [frame.function.rpartition(".")[2] for frame in hold.state.stack[:1]]
-        assert all(name in screen for name in functions or (p.function for p in hold.places))
+        findings = [f"{place.function} {place.fact}" for place in hold.places[:1]]
+        words = re.sub(r" \(\S+\)", "", unwrapped(screen))
+        assert all(text in words for text in functions or findings)
     assert "Take" in screen
 
 

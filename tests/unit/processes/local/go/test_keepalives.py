@@ -54,6 +54,15 @@ def test_finds_a_live_entry_of_the_given_leases_only(gap):
     assert find_kept_alive(_FakeMemory(gap), {LEASE + 1}, gap, math.inf) == ({}, True, set())
 
 
+@pytest.mark.parametrize(
+    ("members", "leases"),
+    [([0x8E9E05C52164694D], {LEASE}), ([1, 0xE94D], {LEASE}), ([0x694C], set()), ([0x1807], set())],
+)
+def test_without_leases_finds_only_those_that_begin_like_a_members(members, leases):
+    assert find_kept_alive(_FakeMemory(), (), 8, math.inf, members).leases == leases
+    assert find_kept_alive(_FakeMemory(closed=1), (), 8, math.inf, members).leases == set()
+
+
 @pytest.mark.parametrize(("gap", "own_gap"), [(8, 64), (64, 8)])
 def test_a_neighbors_value_at_the_offset_of_another_go_is_not_found(gap, own_gap):
     assert find_kept_alive(_FakeMemory(gap), {LEASE}, own_gap, math.inf).leases == set()

@@ -10,7 +10,7 @@ from lockdoctor.core.evidence.process_data import SessionState
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.processes.local.go.heap import SlotState
 from lockdoctor.processes.local.go.keepalives import find_kept_alive
-from lockdoctor.processes.local.go.process import Status
+from lockdoctor.processes.local.go.process import GoProcess, Status
 from lockdoctor.processes.local.go.sessions import SessionReader
 from tests.support.fakes.go_process import (
     CLIENT,
@@ -18,6 +18,7 @@ from tests.support.fakes.go_process import (
     FRAME_BYTES,
     GENERATION,
     GLOBALS,
+    HEAP,
     NEW_SESSION,
     PROCESSOR_TYPE,
     FakeGoMemory,
@@ -26,7 +27,7 @@ from tests.support.fakes.go_process import (
 
 LEASE = 0x694D_A2AF_2190_1807
 
-KEPT, TOO_NEW, ID_KEPT, NOT_KNOWN, DROPPED = SessionState
+KEPT, _, TOO_NEW, ID_KEPT, NOT_KNOWN, DROPPED = SessionState
 SURVIVOR, NEW, UNSWEPT, FREE, STACK, _, UNKNOWN = SlotState
 
 
@@ -56,9 +57,10 @@ class Process(FakeGoMemory):
         """Return the session's state. If it cannot be read, `why_unread` says why."""
         entries = find_kept_alive(self, {self.lease}, 8, math.inf).entries
         self.process = self.open()
-        reader = SessionReader(self.process, entries)
+        reader = self.reader = SessionReader(self.process, entries)
         try:
-            reader.read_states()
+            reader.find_kept()
+            reader.find_dropped()
         except ProcessReadError as error:
             self.why_unread = str(error)
         return reader.states.get(self.lease, NOT_KNOWN)
@@ -246,28 +248,82 @@ HEADER = (0xCDF8_1819_4E3A_8C32, 0x8E9E_05C5_2164_694D, 7, 2)
 """A cluster ID, a member ID, a revision and a raft term."""
 
 
-@pytest.mark.parametrize("first_words", [(), (0x91_0000,)], ids=["client 3.5", "client 3.7"])
+REPLIES = {
+    "client 3.4": (21, (), 24),
+    "client 3.5": (21, (), 64),
+    "client 3.7": (27, (0x91_0000,), 64),
+}
+"""The fake's version, what precedes a message's fields, and the slot of a keepalive's reply."""
+
+
+@pytest.mark.parametrize("client", REPLIES)
+@pytest.mark.parametrize("reply_slot", [SURVIVOR, NEW])
 @pytest.mark.parametrize(
-    ("slot", "header_words", "after_id", "slot_bytes", "state"),
+    ("slot", "header_words", "after_id", "more_bytes", "state"),
     [
-        pytest.param(NEW, HEADER, (60,), 64, DROPPED, id="reply"),
-        pytest.param(SURVIVOR, HEADER, (60,), 64, ID_KEPT, id="kept grant"),
-        pytest.param(UNSWEPT, HEADER, (60,), 64, ID_KEPT, id="recent grant"),
-        pytest.param(NEW, HEADER, (55, 60), 64, ID_KEPT, id="refreshed TimeToLive reply"),
-        pytest.param(NEW, HEADER, (), 64, ID_KEPT, id="last header that a follower saw"),
-        pytest.param(NEW, HEADER, (60,), 32, ID_KEPT, id="smaller struct"),
-        pytest.param(NEW, (0xC0_0000_1000, 0xC0_0000_2000), (60,), 64, ID_KEPT, id="job"),
+        pytest.param(NEW, HEADER, (60,), 0, DROPPED, id="reply"),
+        pytest.param(SURVIVOR, HEADER, (60,), 0, ID_KEPT, id="kept grant"),
+        pytest.param(UNSWEPT, HEADER, (60,), 0, ID_KEPT, id="recent grant"),
+        pytest.param(NEW, HEADER, (55, 60), 8, ID_KEPT, id="refreshed TimeToLive reply"),
+        pytest.param(NEW, HEADER, (), 0, ID_KEPT, id="last header that a follower saw"),
+        pytest.param(NEW, HEADER, (60,), 8, ID_KEPT, id="larger struct"),
+        pytest.param(NEW, (0xC0_0000_1000, 0xC0_0000_2000), (60,), 0, ID_KEPT, id="job"),
     ],
 )
-def test_id_does_not_count_in_a_survivor_that_a_new_reply_has_filled(
-    first_words, slot, header_words, after_id, slot_bytes, state
+def test_id_does_not_count_in_a_reply_that_came_after_the_last_collection(
+    client, reply_slot, slot, header_words, after_id, more_bytes, state
 ):
-    process = Process()
+    version, first_words, slot_bytes = REPLIES[client]
+    process = Process(version)
     header = process.allocate(64, slot)
     process.put(header, *first_words, *header_words)
-    process.put(process.allocate(slot_bytes), *first_words, header, LEASE, *after_id)
+    reply = process.allocate(slot_bytes + more_bytes, reply_slot)
+    process.put(reply, *first_words, header, LEASE, *after_id)
 
     assert process.read_state() is state
+
+
+@pytest.mark.parametrize(
+    ("version", "words", "slot", "state"),
+    [
+        pytest.param(21, (LEASE, 0, 0, 0, 0, 0), NEW, DROPPED, id="request of client 3.5"),
+        pytest.param(27, (HEAP, LEASE, 0, 0, 0, 11), NEW, DROPPED, id="request of client 3.7"),
+        pytest.param(21, (LEASE, 0, 0, 0, 0, 0), SURVIVOR, ID_KEPT, id="standby of that shape"),
+        pytest.param(27, (HEAP, LEASE, 0, 0, 0, 0), NEW, ID_KEPT, id="task with empty fields"),
+        pytest.param(27, (HEAP, LEASE, 0, 3, 0, 11), NEW, ID_KEPT, id="task with a count"),
+        pytest.param(21, (LEASE, 0, 0), NEW, ID_KEPT, id="result without an error"),
+        pytest.param(27, (HEAP, 8, LEASE), NEW, ID_KEPT, id="task with a name"),
+    ],
+)
+def test_id_counts_in_a_new_object_with_pointers_unless_that_is_a_request(
+    version, words, slot, state
+):
+    process = Process(version)
+    process.put(process.allocate(8 * len(words), slot), *words)
+
+    assert process.read_state() is state
+    assert (LEASE in process.reader.collected) == (slot is NEW)
+
+
+@pytest.mark.parametrize(
+    ("text", "slot", "state"),
+    [
+        (b"%x" % LEASE, SURVIVOR, ID_KEPT),
+        (b"%d" % LEASE, SURVIVOR, ID_KEPT),
+        (b'{"lease": "%x"}' % LEASE, UNSWEPT, ID_KEPT),
+        (b"/workers/%x" % LEASE, SURVIVOR, ID_KEPT),
+        (b"\x0a\x10%x" % LEASE, SURVIVOR, ID_KEPT),
+        (b"\0\0\0\0\x1c\x0a\x1a/locks/a/%x" % LEASE, SURVIVOR, DROPPED),  # a buffer of gRPC's
+        (b"opened lease %x" % LEASE, NEW, DROPPED),
+        (b"%x" % LEASE, FREE, DROPPED),
+        (b"%x" % (LEASE + 1), SURVIVOR, DROPPED),
+    ],
+)
+def test_id_as_text_spares_the_lease_but_not_its_lock(text, slot, state):
+    process = Process()
+    process.write(process.allocate(48, slot, spanclass=11), text)
+
+    assert (process.read_state(), process.reader.collected) == (state, {LEASE})
 
 
 @pytest.mark.parametrize(
@@ -301,6 +357,22 @@ def test_session_is_dropped_only_if_nothing_points_to_its_channel_or_id(target, 
         "tiny block": [block],
     }
     process.put(addresses[place], *words[target])
+
+    assert process.read_state() is state
+    is_channel = target != "tiny block"
+    assert (LEASE in process.reader.collected) == (state is DROPPED or is_channel)
+    assert (LEASE in process.reader.watched) == (state is ID_KEPT and is_channel)
+
+
+@pytest.mark.parametrize(("has_collected", "state"), [(True, ID_KEPT), (False, DROPPED)])
+def test_search_for_pointers_is_repeated_only_after_a_collection(has_collected, state):
+    process = Process()
+    moved = process.allocate(32)
+    process.during_searches = [
+        *[lambda: None] * 2,  # the searches for the ID
+        lambda: process.set_generation(GENERATION + 2 * has_collected),
+        lambda: process.put(moved, process.keep_alive.done),
+    ]
 
     assert process.read_state() is state
 
@@ -415,6 +487,52 @@ def test_id_counts_in_a_frame_outside_the_runtime_and_the_client(function, state
 
 
 @pytest.mark.parametrize(
+    ("function", "is_collected"), [("net/http.Serve", True), ("main.f", False)]
+)
+def test_id_in_a_frame_of_the_standard_library_spares_only_the_lease(function, is_collected):
+    process = Process()
+    process.put(process.add_goroutine("runtime.gopark", function).frames[1] + 16, LEASE)
+
+    assert (process.read_state(), bool(process.reader.collected)) == (ID_KEPT, is_collected)
+
+
+def test_only_stacks_that_have_a_match_or_have_run_are_read(monkeypatch):
+    process, read = Process(), []
+    idle, busy = (process.add_goroutine("runtime.gopark", "main.serve") for _ in range(2))
+    read_stack = GoProcess.read_stack
+    monkeypatch.setattr(
+        GoProcess, "read_stack", lambda *args: read.append(args[1].address) or read_stack(*args)
+    )
+    process.during_searches = [lambda: busy.change(run_count=1)]
+
+    assert process.read_state() is DROPPED
+    assert (idle.address in read, busy.address in read) == (False, True)
+
+
+def test_id_counts_on_a_stack_that_got_it_after_the_search_had_passed():
+    process = Process()
+    goroutine = process.add_goroutine("runtime.gopark", "main.standBy")
+    entries = find_kept_alive(process, {LEASE}, 8, math.inf).entries
+    reader = SessionReader(process.open(), entries)
+    reader.find_kept()
+    goroutine.change(run_count=1)
+    process.put(goroutine.frames[1] + 16, LEASE)
+    process.during_searches = [lambda: process.put(goroutine.frames[1] + 16, 0)]
+
+    reader.find_dropped()
+
+    assert reader.states == {LEASE: ID_KEPT}
+
+
+def test_kept_session_is_found_while_its_goroutine_takes_a_reply():
+    process = Process()
+    process.put_session(process.allocate(64))
+    process.put(process.keep_alive.channel + process.program.channel_receivers, 0)
+
+    assert process.read_state() is KEPT
+
+
+@pytest.mark.parametrize(
     ("change", "state"),
     [
         ({}, DROPPED),
@@ -427,10 +545,11 @@ def test_id_counts_in_a_frame_outside_the_runtime_and_the_client(function, state
     ],
     ids=str,
 )
-def test_unused_part_of_a_stack_counts_only_if_it_cannot_be_unwound(change, state):
+def test_runtimes_part_of_a_stack_counts_only_if_it_cannot_be_unwound(change, state):
     process = Process()
     goroutine = process.add_goroutine("runtime.gopark", "main.work", **change)
     process.put(goroutine.stack_start, LEASE)
+    process.put(goroutine.frames[0], LEASE)
 
     assert process.read_state() is state
 
