@@ -1,5 +1,5 @@
 """
-Measure the CPU time of `scan --local` on a small Go process, and on 1 GB with 5,000 sessions.
+Measure the CPU time of `scan --local` on Go processes: small, of 1 GB, of 50,000 goroutines.
 
 Usage: python -m tests.benchmarks.go_heap [CHECKOUT...]
 
@@ -72,7 +72,7 @@ def measure_mode(mode: str, checkouts: Sequence[str]) -> list[float]:
 def main() -> None:
     """Print one line for each size and checkout."""
     checkouts = sys.argv[1:] or ["."]
-    for mode in ("calm", "large"):
+    for mode in ("calm", "large", "crowd"):
         for checkout, cpu_s in zip(checkouts, measure_mode(mode, checkouts), strict=True):
             print(f"{mode:6} {cpu_s:5.2f} CPU seconds  {checkout}", flush=True)  # noqa: T201
 

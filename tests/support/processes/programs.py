@@ -1,6 +1,10 @@
 """Builds the programs that --local and --source inspect. Run this module to build them early."""
 
-from tests.support.go_programs import STRIPPED, build
+import shutil
+import tempfile
+from pathlib import Path
+
+from tests.support.go_programs import SOURCES, STRIPPED, build
 
 
 def current():
@@ -23,11 +27,24 @@ def sessions():
     return build("sessions")
 
 
+def styles(client):
+    """The program that holds locks as services do, with client "3.7" or "3.4"."""
+    if client == "3.7":
+        return build("styles")
+    with tempfile.TemporaryDirectory() as directory:
+        folder = shutil.copytree(SOURCES / "styles", Path(directory, "styles"))
+        for source in folder.glob("*.go"):  # client 3.5 changed the import paths
+            source.write_text(source.read_text().replace("etcd/client/v3", "etcd/clientv3"))
+        return build("styles34", folder, flags=(*STRIPPED, "-modfile=client34.mod"))
+
+
 if __name__ == "__main__":
     current()
     older()
     library()
     sessions()
+    styles("3.7")
+    styles("3.4")
     build("reference")
     build("tenants")
     build("handles")

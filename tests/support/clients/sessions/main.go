@@ -9,6 +9,7 @@
 //	storm        collects garbage all the time, and reuses the freed memory
 //	lone         is calm, with one dropped session that gets a keepalive every second
 //	large        is calm, with a heap of 1 GB and 5,000 more dropped sessions
+//	crowd        is calm, with 50,000 more goroutines that wait
 //
 // The modes in scenes.go run other programs instead.
 //
@@ -128,6 +129,9 @@ func main() {
 	started.Wait()
 	if mode == "large" {
 		growHeap()
+	}
+	for i := 0; mode == "crowd" && i < 50000; i++ {
+		go func(never chan bool) { <-never }(make(chan bool))
 	}
 	if mode != "uncollected" {
 		for i := 0; i < 3; i++ { // a sync.Pool keeps its content for two collections
