@@ -2,17 +2,18 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
 
 from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
 from lockdoctor.core.locks.actions import Result, WriteOutcome, WriteResult
-from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.write_policy.reasons import Drift
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ClusterError, JournalError, WrongClusterError
-from lockdoctor.remediation.context import RemediationContext, read_keys
+from lockdoctor.remediation.context import RemediationContext, read_keys, read_lease
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.drift import find_key_changes
 from lockdoctor.remediation.plan.journal_entry import Intent, OutcomeLine
@@ -148,6 +149,16 @@ class GuardedWriter[T: AnyTarget]:
                 break
             await clock.sleep(READ_BACK_INTERVAL_S)
         return self.build_result(Result.UNKNOWN, failure=write_result.error_message)
+
+    async def revoke_if_unused(self, granted: LeaseId, result: Result) -> None:
+        """Revoke a lease that this action granted and put no key on. Failing that, it expires."""
+        if self.written_keys or result is Result.UNKNOWN:
+            return
+        with suppress(*NO_RESPONSE_ERRORS, asyncio.CancelledError):
+            # If a proxy sent the write twice, the second was refused and the key is on the lease.
+            lease = await read_lease(self.context.cluster, granted)
+            if isinstance(lease, LeaseSample) and lease.attached_keys == ():
+                await self.context.key_writer.revoke(granted)
 
     async def run_cancelable(self, step: Awaitable[ActionResult[T]]) -> ActionResult[T]:
         """Await a step that writes; if a second signal cancels it, return an UNKNOWN result."""

@@ -490,3 +490,53 @@ def test_stop_request_finishes_the_current_target() -> None:
         assert len(fixture.keys) == 2
 
     run_remediation_scenario(scenario)
+
+
+@pytest.mark.parametrize("cause", ["denied", "error", "rewritten", "unlocked"])
+def test_quarantine_that_moves_no_key_leaves_no_lease(cause: str) -> None:
+
+    async def scenario(fixture: RemediationFixture) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=Action.QUARANTINE)
+        cluster, writer = fixture.cluster, fixture.key_writer
+        races = {
+            "rewritten": lambda: cluster.put(key_of(leaked), lease_id=leaked),
+            "unlocked": lambda: cluster.delete(key_of(leaked)),
+        }
+        if cause == "denied":
+            writer.refused["move"] = AccessDeniedError("permission denied")
+        elif cause == "error":
+            writer.answer, writer.swallowed = WriteOutcome.ERROR, {"move"}
+        else:
+            writer.before = lambda step: step == "move" and races[cause]()
+        treated = only_result(await fixture.treat(plan))
+
+        assert treated.result is not Result.DONE
+        assert fixture.leases == {leaked}
+
+    run_remediation_scenario(scenario)
+
+
+@pytest.mark.parametrize("cause", ["sent twice", "late"])
+def test_quarantine_lease_is_kept_if_it_has_or_may_get_the_key(cause: str) -> None:
+    """Revoking it would delete the key at once, and nobody could undo the quarantine."""
+
+    async def scenario(fixture: RemediationFixture) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=Action.QUARANTINE)
+
+        def apply_first_copy(step: str) -> None:
+            if step == "move":
+                (granted,) = fixture.leases - {leaked}
+                fixture.cluster.put(key_of(leaked), lease_id=granted)
+
+        if cause == "late":
+            fixture.key_writer.swallowed.add("move")
+        else:
+            fixture.key_writer.before = apply_first_copy
+        treated = only_result(await fixture.treat(plan))
+
+        assert treated.result is (Result.UNKNOWN if cause == "late" else Result.REFUSED)
+        assert "revoke" not in fixture.key_writer.steps
+
+    run_remediation_scenario(scenario)

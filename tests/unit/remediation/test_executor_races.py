@@ -133,11 +133,13 @@ def test_guarded_write_catches_a_race_after_the_recheck(race: Race, action: Acti
         leaked = fixture.leak()
         plan = await fixture.plan(action=action)
         after: list[tuple[set[bytes], set[LeaseId]]] = []
+        before = fixture.leases
 
         def faster(step: str) -> None:
             if step in {"delete", "move"} and not after:
+                for_quarantine = fixture.leases - before
                 race(fixture, leaked)
-                after.append((fixture.keys, fixture.leases))
+                after.append((fixture.keys, fixture.leases - for_quarantine))
 
         fixture.key_writer.before = faster
         treated = only_result(await fixture.treat(plan))

@@ -270,3 +270,16 @@ def test_stop_request_finishes_the_current_key_and_skips_the_rest(bench: _Bench)
     assert restored_keys(restored) == KEYS[:2]
     assert [left.why for left in restored.skipped] == [RestoreSkipReason.NOT_REACHED]
     assert restored.result is Result.PARTLY
+
+
+@pytest.mark.parametrize("is_denied", [True, False], ids=["denied", "keys exist again"])
+def test_restore_that_writes_no_key_leaves_no_lease(bench: _Bench, *, is_denied: bool) -> None:
+    plan = bench.plan(ttl_s=600)
+    if is_denied:
+        bench.key_writer.refused["create"] = AccessDeniedError("permission denied")
+    else:
+        for key in KEYS:
+            bench.cluster.put(key.key)
+
+    assert restored_keys(bench.restore(plan)) == ()
+    assert not bench.cluster._leases
