@@ -288,7 +288,7 @@ def test_login_that_times_out_once_is_repeated(auth_server: EtcdServer) -> None:
     run(scenario())
 
 
-def test_read_only_user_cannot_write(auth_server: EtcdServer, shared_lease: LeaseId) -> None:
+def test_read_only_user_cannot_write_a_key(auth_server: EtcdServer, shared_lease: LeaseId) -> None:
 
     async def scenario() -> None:
         async with connected(auth_server.endpoint, **READER) as cluster:
@@ -307,6 +307,20 @@ def test_read_only_user_cannot_write(auth_server: EtcdServer, shared_lease: Leas
             assert await key_writer.may_delete(hold.key)
             assert await key_writer.key(hold.key) == hold
             assert (await cluster.status()).revision == revision
+
+    run(scenario())
+
+
+def test_read_only_user_can_grant_a_lease_and_revoke_a_keyless_one(auth_server: EtcdServer) -> None:
+    """SECURITY.md warns of this."""
+
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **ROOT) as cluster:
+            foreign = await EtcdWriter(cluster.connection, SystemClock()).grant(60)
+        async with connected(auth_server.endpoint, **READER) as cluster:
+            key_writer = EtcdWriter(cluster.connection, SystemClock())
+            for lease_id in (foreign, await key_writer.grant(60)):
+                assert (await key_writer.revoke(lease_id)).outcome is WriteOutcome.DONE
 
     run(scenario())
 
