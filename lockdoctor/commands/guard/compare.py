@@ -2,9 +2,12 @@
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
+from posixpath import dirname
 
 from msgspec import Struct
 
@@ -15,6 +18,7 @@ from lockdoctor.commands.guard.leftovers import (
     LeftoverKind,
     ReplayGap,
     Snapshot,
+    build_leftover,
     find_leftover_keys,
     find_leftover_sessions,
     find_new_leases,
@@ -32,7 +36,7 @@ from lockdoctor.core.inference.watch_events import (
 from lockdoctor.core.interfaces import Clock, Cluster, Progress, ScanProgress
 from lockdoctor.core.locks.grouping import group_into_locks, queue_of_key
 from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, LeaseId, LeaseSample, Sample
-from lockdoctor.core.locks.locks import Hold, Recipe
+from lockdoctor.core.locks.locks import Hold, Kind, LockKey, Recipe
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.errors import (
     AccessDeniedError,
@@ -69,8 +73,48 @@ class GuardRequest(Struct, frozen=True, kw_only=True):
     policy: Policy
     window_s: float
     """The upper limit on how long leftovers are sampled."""
-    is_exclusive: bool
-    """Whether no other client uses this etcd, so that every new lease is the command's."""
+    etcd_directory: Path | None
+    """The files of --start-etcd. No other client uses it, so every new lease is the command's."""
+
+
+class _MutexHolds:
+    """The keys of Go mutexes that a replay has seen come and go."""
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+        self._queues: dict[bytes, dict[bytes, LockKey]] = defaultdict(dict)
+        """The existing keys in each directory, oldest first."""
+        self._ended: dict[LeaseId, list[tuple[int, LockKey | None]]] = defaultdict(list)
+        """For each lease, the revision of each deletion, with the key unless it was a waiter's."""
+
+    def add(self, event: KeyPut | KeyDeleted) -> None:
+        if isinstance(event, KeyPut):
+            if queue_of_key(event.key, self._policy.recipes).recipe is Recipe.GO_MUTEX:
+                self._queues[dirname(event.key.key)][event.key.key] = event.key
+        elif event.key in (queue := self._queues.get(dirname(event.key), {})):
+            is_holder, key = next(iter(queue)) == event.key, queue.pop(event.key)
+            self._ended[key.lease_id].append((event.revision, key if is_holder else None))
+
+    def find_outlasting(self, after: Snapshot) -> Iterator[Leftover]:
+        """
+        Yield the last holds of each ended session, if it acquired and released a lock meanwhile.
+
+        Such a lock was leaked on a shared session, or is an outer lock that was duly unlocked.
+        """
+        alive = after.leases | after.used_leases
+        # The replay stops at the first event of its last revision, which may have deleted more.
+        for left in [key for queue in self._queues.values() for key in queue.values()]:
+            if left.lease_id not in alive:
+                self.add(KeyDeleted(seen_at=0.0, key=left.key, revision=after.revision))
+        for lease, ended in self._ended.items():
+            last = max(revision for revision, _ in ended)
+            acquired = (key.create_revision for revision, key in ended if key and revision < last)
+            newest = 0 if lease in alive else max(acquired, default=0)
+            for revision, key in ended:
+                if key and revision == last and key.create_revision < newest:
+                    (lock,) = group_into_locks([key], b"", self._policy)
+                    if lock.kind is Kind.LOCK and (leftover := build_leftover(lock, key, None)):
+                        yield leftover
 
 
 @dataclass
@@ -139,13 +183,14 @@ async def find_leftovers(
         sources: The processes that may have created the sessions. They are read once, at the end.
     """
     after = await _retake_snapshot(cluster, request, before)
-    await _Replay(cluster, clock, request, writes).run(before, after)
+    replay = _Replay(cluster, clock, request, writes)
+    await replay.run(before, after)
     sampler = _LeaseSampler(cluster, clock, before, after)
     new_leases = find_new_leases(before, after, writes.leases) - writes.never_revoked
     # Take the first sample of the new leases, and of old leases that now have a key.
     await sampler.sample(new_leases | (after.used_leases - before.used_leases))
     # On a shared etcd, a new lease is the command's only if a guarded key was written with it.
-    own_leases = new_leases if request.is_exclusive else new_leases & writes.leases
+    own_leases = new_leases if request.etcd_directory else new_leases & writes.leases
     unattributed = {session.lease_id for session in sampler.sessions(new_leases - own_leases)}
     is_doubted = bool(writes.gap) or await _is_grpc_proxy(cluster)
     # If writes may be missing, any of them may be the command's, and gets the same time to close.
@@ -175,6 +220,7 @@ async def find_leftovers(
     # A user who may not list the leases finds a session only through the replay.
     may_have_missed = is_doubted and bool(unattributed_count or not after.may_list_leases)
     gap = writes.gap or (ReplayGap.PROXIED if may_have_missed else None)
+    outlasting = replay.holds.find_outlasting(after)
     return GuardReport(
         prefixes=request.prefixes,
         leftovers=tuple(sorted(leftovers, key=leftover_sort_key)),
@@ -183,6 +229,7 @@ async def find_leftovers(
         has_written=None if gap and not writes.has_written else writes.has_written,
         replay_gap=gap,
         may_have_missed_sessions=may_have_missed,
+        maybe_closed=() if writes.gap else tuple(sorted(outlasting, key=leftover_sort_key)),
         unattributed_count=unattributed_count,
         creators=find_creators(processes),
         coverage_gaps=processes.coverage_gaps,
@@ -283,6 +330,7 @@ class _Replay:
         self._clock = clock
         self._request = request
         self._writes = writes
+        self.holds = _MutexHolds(request.policy)
         self._give_up_at = clock.now() + MAX_REPLAY_STALL_S
         """When the replay counts as stalled, unless it reaches a new revision first."""
 
@@ -332,6 +380,7 @@ class _Replay:
                     continue
                 if not isinstance(event, WatchProgress):
                     self._writes.add(event, self._request.policy)
+                    self.holds.add(event)
                 if event.revision > revision:
                     revision, self._give_up_at = event.revision, event.seen_at + allowed_s
                 if revision >= last_revision:

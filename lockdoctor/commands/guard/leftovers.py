@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import LeakingCode
 from lockdoctor.core.evidence.coverage import CoverageGap
@@ -79,6 +80,8 @@ class Leftover(Struct, frozen=True, kw_only=True):
     """It is a lock or a key by its name alone, so another release may have called it the other."""
     has_expired: bool = False
     """It is gone, because its lease expired before anyone released it."""
+    was_closed: bool = False
+    """It is gone, because its shared session was closed before anyone released it."""
 
     @property
     def identity(self) -> Hold | LeaseId:
@@ -227,6 +230,8 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """Whether that gap matters: a new keyless lease remains, and only a write shows whose it is."""
     expired: tuple[Leftover, ...] = ()
     """The locks that expired without a release. By default, they are moved to `leftovers`."""
+    maybe_closed: tuple[Leftover, ...] = ()
+    """The mutexes that only their session's Close may have freed. Those proven are `leftovers`."""
     expired_unknown_keys: tuple[bytes, ...] = ()
     """The keys of unknown kind that expired. They may be locks, or data with a TTL."""
     may_have_missed_expiries: bool = False
@@ -250,3 +255,7 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """Whether --source has no Go or Python code that uses etcd's locks or sessions."""
     coverage_gaps: tuple[CoverageGap, ...] = ()
     """The processes, and the parts of --source, that could not be read."""
+
+    def with_leftovers(self, more: Iterable[Leftover]) -> GuardReport:
+        leftovers = sorted((*self.leftovers, *more), key=leftover_sort_key)
+        return replace(self, leftovers=tuple(leftovers))

@@ -1,7 +1,7 @@
 """Render the result of `guard` as text, JSON and JUnit XML."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TextIO
 from xml.etree import ElementTree as ET
 
@@ -33,7 +33,7 @@ MAX_LISTED = 20
 """How many leftovers the table shows. JSON and JUnit list them all."""
 
 MAX_NAMED_KEYS = 3
-"""How many expired keys of unknown kind a note names."""
+"""How many keys or locks a note names."""
 
 TABLE_WIDTH = 1000
 """The table usually goes to a CI log, where full names matter more than line length."""
@@ -44,6 +44,8 @@ _NOUNS = {
     LeftoverKind.KEY: "leased key",
     LeftoverKind.SESSION: "keyless lease",
 }
+
+_CLOSED = "stayed held while its session used other locks, and was freed only with that session"
 
 _NO_WATCH_CAUSE = CoverageGapReason.LOGIN_THROUGH_PROXY.value
 
@@ -91,8 +93,8 @@ def format_summary(report: GuardReport) -> str:
         if report.may_have_missed_sessions:
             return f"The command left no {new}locks {scope}, but may have left sessions."
         return f"The command left no {new}locks or sessions {scope}."
-    counts = Counter(leftover.kind for leftover in rows if not leftover.has_expired)
-    left = ", ".join(count(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind])
+    counts = Counter(_name_kind(leftover) for leftover in rows if not leftover.has_expired)
+    left = ", ".join(count(number, noun) for noun, number in counts.items())
     expired_count = len(rows) - counts.total()
     if not expired_count:
         return f"The command left {left} {scope}."
@@ -111,6 +113,9 @@ def format_details(report: GuardReport) -> Iterator[str]:
         yield "A running keepalive means that the client process has outlived the command."
     if False in keepalive_states and not report.suspect_code:
         yield "A stopped keepalive usually means a missing Unlock or Close."
+    for leftover in report.leftovers[:MAX_LISTED]:
+        if leftover.was_closed and leftover.key:
+            yield f"{display_name(leftover.key.key)} {_CLOSED}. Unlock it before Close."
     if any(leftover.has_expired for leftover in report.leftovers):
         yield (
             "If a test lets a lock expire on purpose, accept it with --baseline FILE."
@@ -143,8 +148,15 @@ def format_notes(report: GuardReport) -> Iterator[str]:
         yield f"Expired locks were not checked, {cause}."
     elif report.may_have_missed_expiries:
         yield "Expired locks may have been missed, because the watch on etcd broke or fell behind."
-    if report.expired_unknown_keys:
-        yield _format_expired_unknown_keys(report.expired_unknown_keys)
+    if keys := report.expired_unknown_keys:
+        yield (
+            f"{count(len(keys), 'key')} of unknown kind expired: {_format_names(keys)}. To check"
+            ' such keys as locks, add a [[lock]] with their name or pattern and kind = "lock" to'
+            ' lockdoctor.toml. For data, use kind = "ignore".'
+        )
+    if report.maybe_closed:
+        names = _format_names(sorted({lock.name for lock in report.maybe_closed}))
+        yield f"Cannot tell if Unlock freed {names}, or only the session's Close. Use --start-etcd."
     has_places = any(listed.places for listed in report.lock_code.values())
     if report.has_unusable_source and (report.leftovers or report.expired) and not has_places:
         yield (
@@ -177,14 +189,15 @@ def _format_writes_note(report: GuardReport) -> str:
     return ""
 
 
-def _format_expired_unknown_keys(keys: tuple[bytes, ...]) -> str:
-    names = ", ".join(map(brief_name, keys[:MAX_NAMED_KEYS]))
-    more = f" and {len(keys) - MAX_NAMED_KEYS:,} more" if len(keys) > MAX_NAMED_KEYS else ""
-    return (
-        f"{count(len(keys), 'key')} of unknown kind expired: {names}{more}. To check such keys as"
-        ' locks, add a [[lock]] with their name or pattern and kind = "lock" to lockdoctor.toml.'
-        ' For data, use kind = "ignore".'
-    )
+def _format_names(names: Sequence[bytes]) -> str:
+    more = f" and {len(names) - MAX_NAMED_KEYS:,} more" if len(names) > MAX_NAMED_KEYS else ""
+    return ", ".join(map(brief_name, names[:MAX_NAMED_KEYS])) + more
+
+
+def _name_kind(leftover: Leftover) -> str:
+    if leftover.has_expired or leftover.was_closed:
+        return "expired lock" if leftover.has_expired else "unreleased lock"
+    return _NOUNS[leftover.kind]
 
 
 def _format_scope(report: GuardReport) -> str:
@@ -195,14 +208,14 @@ def _format_scope(report: GuardReport) -> str:
 
 def _format_ttl(leftover: Leftover) -> str:
     """Format the remaining and the granted TTL, such as "7/60s"."""
-    if leftover.has_expired:
-        return "expired"
+    if leftover.has_expired or leftover.was_closed:
+        return "expired" if leftover.has_expired else "closed"
     last = leftover.last_sample
     return f"{last.remaining_ttl_s}/{last.granted_ttl_s}s" if last else EMPTY_CELL
 
 
 def _format_keepalive(leftover: Leftover) -> str:
-    if leftover.lease_id == NO_LEASE:
+    if leftover.lease_id == NO_LEASE or leftover.was_closed:
         return EMPTY_CELL
     return {True: "running", False: "stopped", None: "unknown"}[leftover.is_renewed]
 
@@ -253,6 +266,7 @@ def _leftover_json(leftover: Leftover, creator: SessionCreator | None) -> Json:
         "lease": lease_id_json(leftover.lease_id),
         "renewed": leftover.is_renewed,
         "expired": leftover.has_expired,
+        "closed": leftover.was_closed,
         "granted_ttl_s": last.granted_ttl_s if last else None,
         "remaining_ttl_s": last.remaining_ttl_s if last and not leftover.has_expired else None,
         "opener": _creator_json(creator) if creator else None,
@@ -316,8 +330,7 @@ def _write_suite(suite: ET.Element, out: TextIO) -> None:
 
 def _junit_case_name(leftover: Leftover) -> str:
     where = f" {display_name(leftover.name)}" if leftover.key else ""
-    noun = "expired lock" if leftover.has_expired else _NOUNS[leftover.kind]
-    return f"{noun}{where}, {lease_name(leftover.lease_id)}"
+    return f"{_name_kind(leftover)}{where}, {lease_name(leftover.lease_id)}"
 
 
 def _junit_failure_message(leftover: Leftover, creator: SessionCreator | None) -> str:
@@ -326,4 +339,6 @@ def _junit_failure_message(leftover: Leftover, creator: SessionCreator | None) -
         state = "never expires"
     elif leftover.has_expired:
         state = "expired without a release"
+    elif leftover.was_closed:
+        state = _CLOSED
     return f"{state}; created by {_format_creator(creator)}" if creator else state

@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -25,7 +26,6 @@ from lockdoctor.commands.guard.leftovers import (
     GuardReport,
     ReplayGap,
     Snapshot,
-    leftover_sort_key,
 )
 from lockdoctor.commands.guard.options import GuardFlags
 from lockdoctor.commands.guard.render import (
@@ -45,6 +45,7 @@ from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import temporary_etcd
+from lockdoctor.etcd.wal import select_revoked
 from lockdoctor.files.inputs import GUARD_BASELINE, read_text
 from lockdoctor.files.safe_writes import BASELINE, check_output_path, write_file
 from lockdoctor.lint.linter import require_extra
@@ -113,9 +114,9 @@ def _guard_command(
             return status
         finally:
             interruptions.install()
+        report = _add_closed(report, request.etcd_directory)
         if flags.fail_on_expiry:
-            leftovers = sorted((*report.leftovers, *report.expired), key=leftover_sort_key)
-            report = replace(report, leftovers=tuple(leftovers), expired=())
+            report = replace(report.with_leftovers(report.expired), expired=())
         if source:
             report = _add_code(report, source)
         report = _apply_baseline(flags, report, baseline)
@@ -146,6 +147,17 @@ def _collect_leftovers(
             return await watch.add_expired(report)
 
     return _run_connected(settings, compare)
+
+
+def _add_closed(report: GuardReport, etcd_directory: Path | None) -> GuardReport:
+    """Add the mutexes that only Close freed to the leftovers, if etcd's log is at hand."""
+    listed = {lock.identity for lock in (*report.leftovers, *report.expired)}
+    locks = {lock.key: lock for lock in report.maybe_closed if lock.key}
+    locks = {key: lock for key, lock in locks.items() if key.hold not in listed}
+    revoked = select_revoked(etcd_directory, locks) if etcd_directory and locks else None
+    closed = (replace(locks[key], was_closed=True) for key in revoked or ())
+    undecided = tuple(locks.values()) if revoked is None else ()
+    return replace(report.with_leftovers(closed), maybe_closed=undecided)
 
 
 def _add_code(report: GuardReport, source: SessionMap) -> GuardReport:
@@ -233,17 +245,18 @@ def _prepare_etcd(
             "ETCD_PREFIX": os.fsdecode(guarded_prefixes[0]) or DEFAULT_PREFIX,
         }
         settings = ConnectionSettings(endpoints=(server.endpoint,))
-        yield settings, _build_request(flags, config, guarded_prefixes), inherited | overrides
+        request = _build_request(flags, config, guarded_prefixes, server.directory)
+        yield settings, request, inherited | overrides
 
 
 def _build_request(
-    flags: GuardFlags, config: Config, guarded_prefixes: tuple[bytes, ...]
+    flags: GuardFlags, config: Config, prefixes: tuple[bytes, ...], directory: Path | None = None
 ) -> GuardRequest:
     return GuardRequest(
-        prefixes=guarded_prefixes,
+        prefixes=prefixes,
         policy=config.build_policy(Limits()),
         window_s=flags.window_s,
-        is_exclusive=flags.start_etcd,
+        etcd_directory=directory,
     )
 
 

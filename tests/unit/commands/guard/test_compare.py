@@ -4,6 +4,7 @@ import asyncio
 import uuid
 from collections.abc import AsyncIterator, Callable
 from functools import partial
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -42,7 +43,10 @@ def run_guard(
         cluster = FakeCluster(clock)
         before(cluster)
         request = GuardRequest(
-            prefixes=(b"/a/",), policy=Policy(), window_s=60, is_exclusive=is_alone
+            prefixes=(b"/a/",),
+            policy=Policy(),
+            window_s=60,
+            etcd_directory=Path() if is_alone else None,
         )
         snapshot = await take_snapshot(cluster, request)
         command(cluster)

@@ -65,7 +65,7 @@ class Suite:
     async def _run(self, lasts_s: float) -> GuardReport:
         cluster, clock = self.cluster, self.clock
         request = GuardRequest(
-            prefixes=(b"/a/", b"/locks/"), policy=self.policy, window_s=60, is_exclusive=False
+            prefixes=(b"/a/", b"/locks/"), policy=self.policy, window_s=60, etcd_directory=None
         )
         before = await take_snapshot(cluster, request)
         watch = ExpiryWatch(lambda: nullcontext(cluster), clock, request, before)
