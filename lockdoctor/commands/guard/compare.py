@@ -125,8 +125,8 @@ class Writes:
     """Why some writes may be missing here."""
     has_written: bool = False
     """Whether any key was seen to be written."""
-    leases: set[LeaseId] = field(default_factory=set)
-    """The leases of all keys that were written."""
+    leases: dict[LeaseId, LockKey] = field(default_factory=dict)
+    """The leases of all keys that were written, each with its last key."""
     never_revoked: set[LeaseId] = field(default_factory=set)
     """The leases of clients that release a lock without revoking its lease. These are not leaks."""
 
@@ -134,7 +134,7 @@ class Writes:
         """Record one write."""
         self.has_written = True
         if isinstance(event, KeyPut) and event.key.has_lease:
-            self.leases.add(event.key.lease_id)
+            self.leases[event.key.lease_id] = event.key
             recipe = queue_of_key(event.key, policy.recipes).recipe
             if recipe in NEVER_REVOKING_RECIPES and event.key.value:
                 self.never_revoked.add(event.key.lease_id)
@@ -190,7 +190,7 @@ async def find_leftovers(
     # Take the first sample of the new leases, and of old leases that now have a key.
     await sampler.sample(new_leases | (after.used_leases - before.used_leases))
     # On a shared etcd, a new lease is the command's only if a guarded key was written with it.
-    own_leases = new_leases if request.etcd_directory else new_leases & writes.leases
+    own_leases = new_leases if request.etcd_directory else new_leases & writes.leases.keys()
     unattributed = {session.lease_id for session in sampler.sessions(new_leases - own_leases)}
     is_doubted = bool(writes.gap) or await _is_grpc_proxy(cluster)
     # If writes may be missing, any of them may be the command's, and gets the same time to close.
@@ -232,6 +232,7 @@ async def find_leftovers(
         maybe_closed=() if writes.gap else tuple(sorted(outlasting, key=leftover_sort_key)),
         unattributed_count=unattributed_count,
         creators=find_creators(processes),
+        last_keys=writes.leases,
         coverage_gaps=processes.coverage_gaps,
     )
 

@@ -246,6 +246,8 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """The baseline entries that matched no leftover."""
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each session, where a profile shows it."""
+    last_keys: Mapping[LeaseId, LockKey] = {}
+    """The last key that was written on each lease. It shows what a keyless session locked."""
     suspect_code: tuple[LeakingCode, ...] = ()
     """The source locations that probably caused the leftovers, according to the linter."""
     lock_code: Mapping[bytes, CodeList] = {}

@@ -39,7 +39,8 @@ from lockdoctor.commands.guard.render import (
 from lockdoctor.config.clusters import select_cluster
 from lockdoctor.config.file import Config
 from lockdoctor.core.interfaces import Cluster
-from lockdoctor.core.locks.policy import Limits
+from lockdoctor.core.locks.grouping import group_into_locks
+from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ConfigError, InputError, InputMissingError
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
@@ -118,7 +119,7 @@ def _guard_command(
         if flags.fail_on_expiry:
             report = replace(report.with_leftovers(report.expired), expired=())
         if source:
-            report = _add_code(report, source)
+            report = _add_code(report, source, request.policy)
         report = _apply_baseline(flags, report, baseline)
         if source and flags.source and flags.format != OutputFormat.JSON:
             limit = RunLimit(is_interrupted=lambda: interruptions.received)
@@ -160,12 +161,16 @@ def _add_closed(report: GuardReport, etcd_directory: Path | None) -> GuardReport
     return replace(report.with_leftovers(closed), maybe_closed=undecided)
 
 
-def _add_code(report: GuardReport, source: SessionMap) -> GuardReport:
+def _add_code(report: GuardReport, source: SessionMap, policy: Policy) -> GuardReport:
     """Return the report with the code that probably caused its leftovers."""
-    creators = (report.creators.get(leftover.lease_id) for leftover in report.leftovers)
+    sessions = []
+    for leftover in report.leftovers:
+        key = leftover.key or report.last_keys.get(leftover.lease_id)
+        lock = group_into_locks([key], b"", policy)[0] if key else None
+        sessions.append((report.creators.get(leftover.lease_id), lock))
     return replace(
         report,
-        suspect_code=tuple(find_leaking_code(creators, source)),
+        suspect_code=tuple(find_leaking_code(sessions, source)),
         has_unusable_source=not (source.sites or source.callers or source.leaks),
     )
 

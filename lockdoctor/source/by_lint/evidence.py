@@ -3,6 +3,7 @@
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
+from posixpath import dirname
 
 from msgspec.structs import replace
 
@@ -24,7 +25,7 @@ from lockdoctor.core.evidence.process_data import (
 )
 from lockdoctor.core.evidence.processes import ProcessSessions
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockId, Recipe
 from lockdoctor.core.model.verdict import (
     SESSION_LEAKS,
     Confidence,
@@ -145,11 +146,40 @@ def add_lint_evidence(report: Report, owners: Owners) -> Report:
 
 
 def find_leaking_code(
-    creators: Iterable[SessionCreator | None], source: SessionMap
+    sessions: Iterable[tuple[SessionCreator | None, Lock | None]], source: SessionMap
 ) -> list[LeakingCode]:
-    """Return the calls that left sessions open when their program ended, most frequent first."""
+    """
+    Return the calls that left sessions open when their program ended, most frequent first.
+
+    Args:
+        sessions: The goroutine that created each, and its last lock, as far as they are known.
+    """
     program = Program(source.sites, source.callers, source.other_leaks, source.files)
-    return _rank_calls(trace_leftover(program, creator) for creator in creators)
+    return _rank_calls(
+        trace_leftover(program, creator, _rule_out_leaks(lock, source))
+        for creator, lock in sessions
+    )
+
+
+def _rule_out_leaks(lock: Lock | None, source: SessionMap) -> set[Violation]:
+    """Return the findings in the functions and programs that acquire only other locks."""
+    if lock is None or lock.kind not in CONTENDED_KINDS:
+        return set()
+
+    def list_functions(sites: Sequence[CallerSite]) -> set[tuple[str, str]]:
+        calls: list[CallerSite | Violation] = [site.leak.cause for site in sites if site.leak]
+        return {(call.place.file, call.function) for call in (*calls, *sites)}
+
+    fitting = list_functions([match.site for match in match_name(lock, source.callers)])
+    # A function that shares its session may have created it for this lock too.
+    others = [site for site in source.callers if site.leak or not site.shares_session]
+    functions = list_functions(others) - fitting
+    foreign = source.find_other_programs({dirname(file) for file, _ in fitting})
+    return {
+        leak
+        for leak in source.leaks
+        if (leak.place.file, leak.function) in functions or dirname(leak.place.file) in foreign
+    }
 
 
 def _rank_calls(answers: Iterable[CodeAnswer | None]) -> list[LeakingCode]:

@@ -193,8 +193,7 @@ def match_stacks(source: SessionMap, frames: Iterable[Frame]) -> Program | CodeD
 def _select_program(source: SessionMap, directories: set[str]) -> Program:
     paths = {path for path in source.files if dirname(path) in directories}
     # Imports decide, since an executable shows no package whose functions were all inlined.
-    own = [source.programs[name] for name in directories & source.programs.keys()]
-    foreign = frozenset().union(*source.programs.values()).difference(*own) if own else frozenset()
+    foreign = source.find_other_programs(directories & source.programs.keys())
     return Program(
         tuple(site for site in source.sites if site.place.file in paths),
         tuple(site for site in source.callers if site.place.file in paths),

@@ -132,6 +132,11 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     unread: Mapping[str, str] = {}
     """By path: why lint skipped a file, or a part of it."""
 
+    def find_other_programs(self, directories: set[str]) -> frozenset[str]:
+        """Return the packages that no program with one of these packages has, if any has one."""
+        own = [packages for packages in self.programs.values() if packages & directories]
+        return frozenset().union(*self.programs.values()).difference(*own) if own else frozenset()
+
     def identify(self, place: ListedPlace) -> ListedPlace:
         """Return one of lint's places with its function's lines, as in the identifier search."""
         spans = (span for span in self.functions.get(place.file, ()) if place.line in span.lines)

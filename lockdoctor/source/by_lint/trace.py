@@ -5,7 +5,7 @@ The source shows which functions can leak a session, and the stack which of them
 A call is named only if no healthy use of any session in the program could look the same.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -215,7 +215,9 @@ class SessionTracer:
         return _describe_leak(leak, site, creator, may_be_for_life=may_be_for_life)
 
 
-def trace_leftover(program: Program, creator: SessionCreator | None) -> LeakingCode | None:
+def trace_leftover(
+    program: Program, creator: SessionCreator | None, ruled_out: Container[Violation]
+) -> LeakingCode | None:
     """Name the call that left a session open when its program ended; None if it is unclear."""
     seen = (
         program.find_open_sites(creator.origin or creator.frames, at_call=True) if creator else []
@@ -226,6 +228,7 @@ def trace_leftover(program: Program, creator: SessionCreator | None) -> LeakingC
         *((site, site.leaks[0]) for site in program.sites if site.leaks),
         *((None, leak) for leak in program.other_leaks),
     ]
+    leaks = [(site, leak) for site, leak in leaks if leak not in ruled_out]
     if len({leak.function_id for _, leak in leaks}) != 1:
         return None
     return _describe_leak(leaks[0][1], leaks[0][0], CreatorState.UNKNOWN)

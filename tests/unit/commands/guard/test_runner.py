@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.commands.incident import open_incident
+from tests.support.lint.go_source import HEAD
 from tests.support.paths import ROOT
 
 TTL_S = 5
@@ -143,3 +144,53 @@ def test_guides_baseline_for_a_shared_session_still_catches_a_leaked_mutex(incid
     guard(incident, work, "--baseline known")
 
     assert incident.status == status
+
+
+LEAKS = """func {0}(ctx context.Context, id string) {{
+	s, _ := concurrency.NewSession(client)
+	concurrency.NewMutex(s, "/suite/{0}/"+id).Lock(ctx)
+}}
+"""
+RELEASES = """func {0}(ctx context.Context, id string) {{
+	s, _ := concurrency.NewSession(client)
+	defer s.Close()
+	concurrency.NewMutex(s, "/suite/{0}/"+id).Lock(ctx)
+}}
+"""
+SHARES = """func open(ctx context.Context, ids []string) {{
+	s, _ := concurrency.NewSession(client)
+	for _, id := range ids {{
+		m := concurrency.NewMutex(s, "/suite/{0}/"+id)
+		m.Lock(ctx)
+		m.Unlock(ctx)
+	}}
+}}
+"""
+
+
+@pytest.mark.parametrize("is_held", [True, False], ids=["lock", "session"])
+@pytest.mark.parametrize(
+    ("programs", "blamed"),
+    [
+        ({"a": LEAKS.format("pay"), "b": LEAKS.format("ship")}, ["pay"]),
+        ({"a": LEAKS.format("pay") + LEAKS.format("ship")}, ["pay"]),
+        ({"a": RELEASES.format("pay"), "b": LEAKS.format("ship")}, []),
+        ({"a": RELEASES.format("pay"), "b": SHARES.format("ship")}, []),
+        ({"a": LEAKS.format("pay"), "b": SHARES.format("ship")}, ["pay"]),
+        ({"b": LEAKS.format("ship")}, []),
+    ],
+)
+def test_source_blames_only_a_function_that_fits_the_leftovers_lock(
+    incident, programs, blamed, is_held
+):
+    for name, code in programs.items():
+        Path("src", name).mkdir(parents=True)
+        Path("src", name, "main.go").write_text(HEAD.replace("app", "main", 1) + code)
+
+    def leak():
+        (incident.lock if is_held else incident.job)("/suite/pay/7", incident.cluster.session(60))
+
+    text = guard(incident, leak, "--source src")
+
+    assert incident.status == 1
+    assert re.findall(r"^Code: probably \S+ (\w+)", text, re.MULTILINE) == blamed

@@ -311,7 +311,7 @@ def test_keyless_session_of_a_goroutine_with_several_is_only_probably_from_where
 def test_leftover_of_a_python_command_is_traced_to_its_only_leak():
     code = b"import etcd3\ndef job(c):\n  lock = c.lock('a')\n  if lock.acquire():\n    work()\n"
 
-    (leak,) = find_leaking_code([None], map_source_sessions([Source("a.py", code)]))
+    (leak,) = find_leaking_code([(None, None)], map_source_sessions([Source("a.py", code)]))
 
     assert (leak.function, leak.line) == ("job", 4)
 
@@ -321,7 +321,7 @@ def test_leftover_of_a_command_is_traced_by_its_stack_or_to_the_only_leak():
 
     def blamed(program, creator):
         source = map_source_sessions([program.source])
-        return [code.function for code in find_leaking_code([creator], source)]
+        return [code.function for code in find_leaking_code([(creator, None)], source)]
 
     assert blamed(one, None) == ["leak"]
     assert blamed(two, None) == []
@@ -348,7 +348,7 @@ def namesake_methods(*bodies):
 def test_leftover_is_traced_to_a_method_only_if_no_namesake_leaks_too(bodies, blamed):
     def trace(program):
         source = map_source_sessions([program.source])
-        return {code.line: code.function for code in find_leaking_code([None], source)}
+        return {code.line: code.function for code in find_leaking_code([(None, None)], source)}
 
     with_own_names = trace(Program(*bodies))
 
@@ -362,7 +362,7 @@ def test_leftover_is_traced_to_neither_of_two_leaking_python_namesakes():
     source = map_source_sessions([Source("a.py", code.encode())])
 
     assert len(source.leaks) == 2
-    assert find_leaking_code([None], source) == []
+    assert find_leaking_code([(None, None)], source) == []
 
 
 @pytest.mark.parametrize(
