@@ -255,7 +255,9 @@ def test_finds_go_client_in_a_shared_library_that_python_loaded(server, start):
     scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, "--local")
 
     assert holder_pids(scanned) == {holder.pid}
-    assert "main.leak" in {frame.function for frame in read_go_functions(holder.pid)}
+    files = {frame.function: frame.file for frame in read_go_functions(holder.pid)}
+    assert files["main.leak"]
+    assert files["runtime.funcInfo.valid"] == ""  # it is only inlined
 
 
 def test_lease_that_the_client_renews_after_a_lost_leader_is_found_with_its_cause(

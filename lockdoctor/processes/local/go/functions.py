@@ -107,6 +107,10 @@ class FunctionTable:
         """Return whether the start of any function's name matches a regular expression."""
         return bool(re.compile(b"\0" + pattern).search(self._data, self.names, self._units))
 
+    def list_names(self) -> list[str]:
+        """Return the name of every function, also of those that are only inlined."""
+        return self._data[self.names : self._units].decode(errors="replace").split("\0")
+
     def read_frame_bytes(self, function: Function, address: int) -> int:
         """Return the size of a function's frame at an address, without the return address."""
         return self._read_value(function, function.frame_sizes, address)
@@ -228,12 +232,18 @@ class FunctionTable:
 
 
 def list_functions(file: BinaryIO) -> list[Frame]:
-    """Return each function of a 64-bit Go binary at its first line; nothing before Go 1.20."""
+    """
+    Return each function of a 64-bit Go binary at its first line; nothing before Go 1.20.
+
+    One that is only inlined has no file or line.
+    """
     with suppress(*DAMAGE_ERRORS):
         if table := FunctionTable.find(GoImage(file)):
-            return [
+            placed = [
                 table.read_frame(function, function.start, function.name, function.first_line)
                 for function in table
                 if function.files  # the linker's own functions have none
             ]
+            inlined = set(table.list_names()).difference(frame.function for frame in placed)
+            return [*placed, *(Frame(name, "") for name in inlined)]
     return []
