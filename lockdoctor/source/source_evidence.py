@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from lockdoctor.core.evidence.code import (
 from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, Recipe
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.code_list import CodeList
@@ -39,7 +40,7 @@ from lockdoctor.source.by_lint.session_map import CallerSite, SessionMap
 from lockdoctor.source.by_lint.trace import CodeAnswer
 from lockdoctor.source.code_search import CodeSearch, WantedLock
 from lockdoctor.source.stacks import add_stacks
-from lockdoctor.source.tree import NO_LIMIT, Holder, RunLimit, SourceTree
+from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
 
 _LINT_OUT_OF_TIME = CoverageGap(
     what=SourcePart("--source"),
@@ -101,12 +102,9 @@ class Source:
             for lock in report.all_locks
             if lock.lock.id in listed_ids
         ]
-        leaker, sessions = self._find_leaker(report), report.session_code
-        sessions = sessions.with_places(
-            place for place in sessions.places if leaker.may_contain(place.file)
-        )
-        if all(place.function != sessions.fixed_function for place in sessions.places):
-            sessions = replace(sessions, fix="")
+        leaks = (verdict for verdict in report.session_verdicts if verdict.kind in SESSION_LEAKS)
+        leaked = [lease for verdict in leaks for lease in verdict.leases]
+        sessions = self._keep_own_places(report.session_code, leaked)
         report = replace(report, session_code=sessions)
         languages = _list_leaking_languages(report)
         search = CodeSearch(self._path, self._sessions or SessionMap(), limit)
@@ -120,27 +118,35 @@ class Source:
             _add_mentions(lock, verdicts.get(lock.lock.id), found.mentions.get(lock.lock.id))
             for lock in report.all_locks
         )
-        lists = {key: listed for key, listed in found.lists.items() if listed != CodeList()}
+        lists = {}
+        for lock in (lock.lock for lock in wanted):
+            leases = [key.lease_id for key in lock.keys[:1]]
+            if (listed := self._keep_own_places(found.lists[lock.id], leases)) != CodeList():
+                lists[lock.id] = listed
         if self._owners and report.processes:
             # After a lost lock, a stack would be the next holder's.
             lists = add_stacks(selected, lists, self._owners)
-        grants = (place for place in found.grants if leaker.may_contain(place.file))
+        sessions = sessions.with_places([*sessions.places, *found.grants])
         return replace(
             report,
             lock_groups=tuple(locks),
             lock_code=lists,
-            session_code=sessions.with_places([*sessions.places, *grants]),
+            session_code=self._keep_own_places(sessions, leaked),
             coverage_gaps=(*report.coverage_gaps, *found.gaps),
         )
 
-    def _find_leaker(self, report: Report) -> Holder:
-        """Rule out the packages that none of the processes with leaked sessions contains."""
-        verdicts = (verdict for verdict in report.session_verdicts if verdict.kind in SESSION_LEAKS)
-        leases = [lease for verdict in verdicts for lease in verdict.leases]
-        if not (self._owners and leases):
-            return Holder()
-        foreign = set(map(self._owners.list_foreign_packages, leases))
-        return Holder(foreign_packages=frozenset.intersection(*foreign))
+    def _keep_own_places(self, listed: CodeList, leases: Sequence[LeaseId]) -> CodeList:
+        """Remove the Go places that none of these leases' processes contains, and their fix."""
+        if not ((owners := self._owners) and leases):
+            return listed
+        by_process = {owners.find(lease): lease for lease in leases}.values()
+        listed = listed.with_places(
+            place
+            for place in listed.places
+            if any(owners.may_have(lease, place.file, place.function) for lease in by_process)
+        )
+        is_listed = any(place.function == listed.fixed_function for place in listed.places)
+        return listed if is_listed else replace(listed, fix="")
 
     def _describe_lock(
         self, lock: LockReport, verdict: Verdict | None, report: Report

@@ -2,7 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from posixpath import dirname
 
 from msgspec.structs import replace
@@ -256,7 +256,14 @@ class _ReportTracer:
             traced, answer = self._trace_holder(lock, verdict, owner, holder.lease_id)
         callers = self._select_callers(owner, holder.lease_id)
         process = find_holder(lock, self._report, self._owners)
-        callers = [site for site in callers if process.may_contain(site.place.file)]
+        may_have = partial(self._owners.may_have, holder.lease_id)
+        callers = [
+            site
+            for site in callers
+            if process.may_contain(site.place.file)
+            # A shared session keeps `revoke` from ending the lease, so no name may rule it out.
+            if site.shares_session or may_have(site.place.file, site.function)
+        ]
         matches = match_name(lock.lock, callers)
         leads = _find_leads(lock, verdict, matches, answer)
         # Avoid duplicates: the history may already have added the same shared-session evidence.

@@ -4,7 +4,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path, PurePosixPath
 from posixpath import dirname
 
@@ -18,6 +18,9 @@ _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
 
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")
 """Marks code that the compiler names itself, such as the initializer of a package variable."""
+
+_VARIABLE = re.compile(r"\.(?:init|glob\.)\.func\d")
+"""Marks the function of `var job = func() {}`, which could have any name in the source."""
 
 NO_LINE = 1
 """The line that Go reports for a goroutine in an empty loop."""
@@ -135,9 +138,26 @@ def match_executable(source: SessionMap, functions: Iterable[Frame]) -> Program 
         name = _split_name(frame.function)[-1]
         return any((span.name, span.lines.start) == (name, frame.line) for span in file.functions)
 
-    declared = (frame for frame in functions if not _is_closure(frame))
+    declared = (frame for frame in functions if frame.file and not _is_closure(frame))
     directories = _match_directories(source, declared, agrees)
     return _select_program(source, directories) if directories else CodeDoubt.OTHER_SOURCE
+
+
+def index_functions(source: SessionMap, functions: Iterable[Frame]) -> Callable[[str, str], bool]:
+    """Return a test of whether an executable has a Go file's function, at whatever line."""
+    by_home = defaultdict(list)  # by file name or, if it is only inlined, by package name
+    for frame in functions:
+        package = frame.function.partition("[")[0].rpartition("/")[2].partition(".")[0]
+        by_home[frame.file or package].append(frame.function)
+
+    @cache
+    def has_function(path: str, function: str) -> bool:
+        is_main = path in source.files and source.files[path].is_main
+        package = "main" if is_main else Path(path).resolve().parent.name
+        names = (*by_home[Path(path).name], *by_home[package])
+        return any(function in _split_name(name) or _VARIABLE.search(name) for name in names)
+
+    return has_function
 
 
 def find_foreign_packages(source: SessionMap, functions: Iterable[Frame]) -> frozenset[str]:

@@ -1,5 +1,7 @@
 """Finds the inspected process that keeps a lease alive, and its part of the source."""
 
+from collections.abc import Callable
+from posixpath import dirname
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.code import CodeDoubt
@@ -10,6 +12,7 @@ from lockdoctor.processes.session_states import SessionStates
 from lockdoctor.source.by_lint.locate import (
     Program,
     find_foreign_packages,
+    index_functions,
     match_executable,
     match_stacks,
 )
@@ -36,6 +39,7 @@ class Owners:
         self.session_states = SessionStates(processes)
         self._programs: dict[Owner, Program | CodeDoubt] = {}
         self._foreign: dict[Owner, frozenset[str]] = {}
+        self._functions: dict[Owner, Callable[[str, str], bool]] = {}
 
     def is_abandoned(self, lease: LeaseId) -> bool:
         """Return whether etcd's client library, not the user's code, left this lease behind."""
@@ -68,9 +72,19 @@ class Owners:
             return program.foreign_packages
         return self._foreign.get(owner, frozenset())
 
+    def may_have(self, lease: LeaseId, path: str, function: str) -> bool:
+        """Return False if a lease's process lacks the package or the function of a Go place."""
+        if not path.endswith(".go") or (owner := self.find(lease)) is None:
+            return True
+        if dirname(path) in self.list_foreign_packages(lease):
+            return False
+        has_function = self._functions.get(owner)
+        return not (function and has_function) or has_function(path, function)
+
     def _compare(self, owner: Owner) -> Program | CodeDoubt:
         # An executable allows a stricter comparison than a dump.
         if owner.pid is not None and (functions := read_go_functions(owner.pid)):
+            self._functions[owner] = index_functions(self.source, functions)
             program = match_executable(self.source, functions)
             if program is CodeDoubt.OTHER_SOURCE:
                 self._foreign[owner] = find_foreign_packages(self.source, functions)

@@ -133,3 +133,39 @@ def test_package_that_the_holder_imports_indirectly_or_that_no_program_imports_s
     assert list_files(monkeypatch, "packer") == {
         f"internal/{name}/run.go" for name in ("packer", "mixer", "loose")
     }
+
+
+def write_program(code):
+    """Write one program whose `main` and `serve` are at lines 2 and 3, like many others'."""
+    imports, _, functions = code.partition("\n")
+    write("main.go", f"package main; {imports}\nfunc main() {{}}\nfunc serve() {{}}\n{functions}")
+
+
+@pytest.mark.parametrize("search", FOUND_BY)
+@pytest.mark.parametrize("main_line", [2, 12], ids=["same line", "another line"])
+@pytest.mark.parametrize(
+    ("function", "is_listed"),
+    [
+        (Frame("main.serve", "main.go:3", "gate"), False),
+        (Frame("main.(*Jobs).Run", "main.go:4", "gate"), True),
+        (Frame("main.Run", ""), True),
+        (Frame("os/exec.(*Cmd).Run", "exec.go:620", "os/exec"), False),
+        (Frame("os/exec.(*Cmd).Run", ""), False),
+    ],
+    ids=["lacks it", "has it", "inlined", "a library's", "a library's, inlined"],
+)
+def test_function_is_listed_only_if_the_holders_binary_has_it(
+    search, main_line, function, is_listed, monkeypatch
+):
+    write_program(FOUND_BY[search])
+    functions = [Frame("main.main", f"main.go:{main_line}", "gate"), function]
+    functions.append(Frame("main.serve", "main.go:3", "gate"))
+
+    assert bool(list_files(monkeypatch, "gate", functions=functions)) is is_listed
+
+
+def test_function_in_a_variable_is_listed_although_the_binary_has_another_name_for_it(monkeypatch):
+    write_program(FOUND_BY["identifier"].replace("func Run(", "var run = func("))
+    functions = [Frame("main.main", "main.go:2", "gate"), Frame("main.init.func2", "main.go:4")]
+
+    assert list_files(monkeypatch, "gate", functions=functions) == {"main.go"}
