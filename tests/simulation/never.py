@@ -64,6 +64,7 @@ NEVER: dict[Sentence, str] = {
     notes.UnmatchedTable: _POLICY,
     notes.SimilarPrefix: "no key of a world lies beside its prefix",
     notes.EarlierKey: "no world names a lease",
+    notes.LeaseOfData: "no world names a lease",
     notes.KeysOmitted: "only `show` leaves keys out",
     held.FreedBefore: "no run follows the one that frees locks; tests/unit/remediation has some",
     renewals.Quarantined: "as FreedBefore",

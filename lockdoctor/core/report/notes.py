@@ -9,6 +9,7 @@ from urllib.parse import unquote_to_bytes
 from msgspec import Struct
 
 from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.locks.leases import LeaseSample
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Basis, Hold, Kind, Lock
 from lockdoctor.core.locks.policy import Policy, Scope
 from lockdoctor.core.model.verdict import VerdictKind
@@ -148,6 +149,12 @@ class KeyIsData(Struct, frozen=True):
     """Who holds a slot, if the value is a record of slots."""
 
 
+class LeaseOfData(Struct, frozen=True):
+    """The lease being shown has only data or ignored keys, so no lock shows its TTL."""
+
+    sample: LeaseSample
+
+
 class UnleasedLockNames(Struct, frozen=True):
     """Some keys are named like locks but have no lease, and there is no other sign of a lock."""
 
@@ -203,6 +210,7 @@ type Note = (
     | KeysOutside
     | KindNotApplied
     | KeyIsData
+    | LeaseOfData
     | RepeatedValue
     | SamplesReused
     | SharedName
