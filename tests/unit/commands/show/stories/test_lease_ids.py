@@ -1,5 +1,8 @@
 """`show` of a lease: by the end of its ID that a table prints, and after its key is gone."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 from tests.support.commands.incident import keys_of, unwrapped
@@ -52,3 +55,16 @@ def test_keyless_lease_is_shown_with_the_last_key_that_a_run_saw(incident):
 
     assert f"had the key {KEY} at" in unwrapped(incident.run(f"show {LEASE:x}"))
     assert "had the key" not in incident.run(f"show {unused:x}")
+
+
+def test_lease_whose_keys_are_all_data_shows_its_ttl(incident):
+    Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/cache/"\nkind = "ignore"\n')
+    lease = incident.cluster.grant(600)
+    for key in (b"/cache/a", b"/cache/b"):
+        incident.cluster.put(key, b"1", lease)
+
+    screen = unwrapped(incident.run(f"show {lease:016x} --config lockdoctor.toml"))
+
+    assert re.search(r"TTL of 59\d/600s, and 2 keys", screen)
+    assert "is free" not in screen
+    assert "TTL of" not in incident.run(f"show {LEASE:x} --window 0")
