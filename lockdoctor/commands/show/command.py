@@ -15,7 +15,7 @@ Examples:
   lockdoctor show /my-lock/orders/7587869c --explain-kind
 
 \b
-Exit status: 0 no findings, 1 findings, 2 bad usage,
+Exit status: 0 no findings, or a known lock is free, 1 findings, 2 bad usage,
 3 not found or could not be read, 130 interrupted.
 """
 

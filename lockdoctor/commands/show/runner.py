@@ -53,6 +53,9 @@ def _scan_subject(run: Run[ShowFlags], name: bytes) -> tuple[bytes, RunResult]:
         # A lock that is free now may have a name such as 1042, which also ends a lease ID.
         if lease and not (whole_name or records.as_lock):
             whole_name = lease.encode()
+        if records.as_lock and not (whole_name or error.is_prefix or error.similar == name + b"/"):
+            # The lock is free, which is the best answer to `revoke`'s "Check the result".
+            return name, execute_scan(run, replace(request, subjects=()))
         if whole_name is None or error.is_prefix or not name:
             raise NotFoundError(explain_not_found(error, records, run.user_flags)) from error
     return _scan_subject(run, whole_name)
@@ -99,13 +102,13 @@ def run_show(flags: ShowFlags) -> ExitStatus:
     report = _add_earlier_keys(scanned.report, run)
     try:
         with FinishingReport():
-            parts = show_parts(report, terminal_width(), details=flags.details)
+            parts = show_parts(report, terminal_width(), name, details=flags.details)
             write_result(flags.format, "the report", partial(write_document, report), parts)
     finally:  # write the files even if stdout is a closed pipe
         if flags.html:
             write_html(report, flags.html, name)
         if flags.svg:
-            image = render_svg(show_parts(report, WIDTH, details=flags.details))
+            image = render_svg(show_parts(report, WIDTH, name, details=flags.details))
             write_file(flags.svg, SVG, lambda out: out.write(image))
             print_message(f"Wrote {flags.svg}")
     return show_exit_status(report, by_signal=scanned.by_signal)
