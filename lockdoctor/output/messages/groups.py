@@ -14,8 +14,9 @@ from lockdoctor.core.model.verdict import SESSION_LEAKS, Confidence, Verdict
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import (
+    Headline,
+    build_headline,
     find_own_finding,
-    finding_headline,
     finding_text,
     join_words,
 )
@@ -105,8 +106,12 @@ def explain_group(group: Group, report: Report) -> str:
     """Say what is wrong with a group's locks, or what they may be."""
     situation, locks = group
     if situation not in TEXTS:
-        first = Finding(group.verdict, locks[0])
-        return finding_headline(first, report) if len(locks) > 1 else finding_text(first, report)
+        if len(locks) == 1:
+            return finding_text(Finding(group.verdict, locks[0]), report)
+        headlines = [build_headline(Finding(main_verdict(lock), lock), report) for lock in locks]
+        predicates = " or ".join(dict.fromkeys(headline.predicate for headline in headlines))
+        reason, *others = {headline.reason for headline in headlines}
+        return f"{Headline('Each', predicates, '' if others else reason)}."
     _, text = TEXTS[situation]
     if situation is Situation.LONG_HOLD and any(lock.may_be_leader for lock in locks):
         text = "Leak, long job or leader?"

@@ -345,3 +345,17 @@ def test_long_path_stays_on_one_line_with_its_number():
     lines = render_lines(map(render_line, list_lines(listed, ".")), width=80, color=False)
 
     assert [line.split() for line in lines] == [["Code:", f"{path}:26"], ["mentions", "it"]]
+
+
+def test_heading_of_several_locks_says_only_what_is_true_of_each(incident):
+    cluster = incident.cluster
+    for name, ttl_s in (("/l/hour", 3600), ("/l/day", 86400)):
+        incident.lock(name, cluster.grant(ttl_s))
+    for name in ("/l/one", "/l/two"):
+        cluster.put(f"{name}/694d9b0000821541".encode())
+        incident.lock(name)
+
+    screen = incident.run("scan /l/ --window 5s")
+
+    headings = re.findall(r"^(?:WARNING|CRITICAL) +(.*)", screen, re.MULTILINE)
+    assert sorted(headings) == ["Each has a long TTL.", "Each never expires: its key has no lease."]
