@@ -170,7 +170,7 @@ class RevokeSuggestions(Struct, frozen=True):
         """
         user_flags = self.user_flags.without("--journal")
         flags = self._pick_flags((*_HISTORY_FLAGS, "--local"))
-        is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
+        is_named = self._names_targets
         if last and all(prefix.startswith(last.prefixes) for prefix in plan.prefixes):
             limits: dict[str, Any] = {**last.limit_flags}
             if not is_named and all(prefix.startswith(plan.prefixes) for prefix in last.prefixes):
@@ -189,18 +189,26 @@ class RevokeSuggestions(Struct, frozen=True):
         ]
         return [show_name_command(name, user_flags, flags) for name in short[:2]]
 
-    def monitor(self, holds: Sequence[ApprovedHold]) -> str | None:
+    def monitor(self, holds: Sequence[ApprovedHold], plan: RevokePlan) -> str | None:
         """Return the `init` command for freed and skipped locks; None if none can be named."""
         # A queue gets a trailing slash, so that /jobs/orders/ does not match /jobs/orders-archive.
-        prefixes = dict.fromkeys(
+        locks = dict.fromkeys(
             hold.lock.name.removesuffix(b"/") + b"/" if hold.has_queue else hold.lock.name
             for hold in holds
             if is_nameable(hold.lock.name)
         )
-        if not prefixes:
+        if not locks:
             return None
+        # Several locks get the step that `scan` prints. But --kind is only for the chosen keys.
+        is_chosen = self._names_targets or "kind" in self.flags.limits()
+        is_scan = len(locks) > len(plan.prefixes) and not is_chosen
+        prefixes = plan.prefixes if is_scan else list(locks)[:MAX_NAMED_KEYS]
         user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
-        return scan_command(list(prefixes)[:MAX_NAMED_KEYS], user_flags, flags, name="init")
+        return scan_command(prefixes, user_flags, flags, name="init")
+
+    @property
+    def _names_targets(self) -> bool:
+        return bool(self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags))
 
     def _repeat_with(self, changes: Flags) -> str:
         """Return this run's `revoke` command, for the same targets, with some flags changed."""

@@ -535,7 +535,7 @@ def render_revoke_summary(
     steps = list(_list_keyless_lease_steps(report, commands))
     if touches_locks and plan.prefixes and commands.flags.verify_s is None:
         steps += [Step("Check the result", line) for line in commands.check_result(plan, last_scan)]
-    if line := commands.monitor(unmonitored):
+    if line := commands.monitor(unmonitored, plan):
         steps.append(Step("Watch from cron", line))
     if steps:
         yield StepList(steps)

@@ -258,7 +258,11 @@ def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
     screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "j\n10h\n5m\ny\n")
     incident.lock("/tracks/next")
 
-    assert [table.prefix for table in read_config(FILE).tables] == [b"/tracks/b", b"/tracks/*"]
+    assert [table.prefix for table in read_config(FILE).tables] == [
+        b"/tracks/",
+        b"/tracks/b",
+        b"/tracks/*",
+    ]
     assert mailed_leaks(incident, screen) == {"/tracks/next"}
 
 

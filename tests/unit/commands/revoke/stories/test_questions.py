@@ -94,7 +94,9 @@ def test_init_step_names_freed_locks_before_skipped_ones(incident, freed):
     for name in names:
         incident.lock(name)
 
-    screen = incident.run("revoke -p /l/ --max 12", "\n".join(names[:freed]) + "\n" * 12)
+    screen = incident.run(
+        f"revoke {' '.join(names)} --max 12", "\n".join(names[:freed]) + "\n" * 12
+    )
 
     step = re.search(r"lockdoctor init .*", screen)[0]
     assert set(re.findall(r"/l/\w", step)) == set(names[:10])

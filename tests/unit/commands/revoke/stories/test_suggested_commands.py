@@ -378,3 +378,20 @@ def test_idle_sessions_of_unknown_processes_get_no_command(is_leak):
         assert list(printed_commands(plan, commands)) == []
 
     run_remediation_scenario(scenario)
+
+
+@pytest.mark.parametrize(
+    ("selection", "step"),
+    [
+        ("--prefix /l/", "init /l/"),
+        ("/l/a /l/b", "init /l/a/ /l/b/"),
+        ("--prefix /l/ --kind lock", "init /l/a/ /l/b/ --kind lock"),
+    ],
+)
+def test_monitor_step_for_several_locks_under_a_prefix_is_the_scans(incident, selection, step):
+    for name in ("/l/a", "/l/b"):
+        incident.lock(name)
+
+    screen = incident.run(f"revoke {selection}", "/l/a\n/l/b\n")
+
+    assert screen.partition("Watch from cron:")[2].strip().startswith(f"lockdoctor {step}\n")
