@@ -174,7 +174,7 @@ def _describe_own_waiters(target: Target) -> str:
     if not target.own_waiters:
         return ""
     waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
-    return f"Its holder also has the next {waiters}, so it gets the lock again."
+    return f"This unblocks the next {waiters}, in the same process as the holder."
 
 
 def _list_kind_doubts(hold: ApprovedHold) -> Iterator[str]:

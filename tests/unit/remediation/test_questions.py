@@ -200,3 +200,9 @@ def test_question_about_a_sessions_locks_gives_each_its_own_fact():
 
     assert f"{NAME.decode()}: {describe_holder_state(ran)}" in lines
     assert f"{OTHER.decode()}: {describe_holder_state(dropped)}" in lines
+
+
+def test_waiter_in_the_holders_process_is_said_to_be_unblocked():
+    text = unwrapped(ask([a_go_target(None, own_waiters=1)]))
+
+    assert "This unblocks the next waiter, in the same process as the holder." in text
