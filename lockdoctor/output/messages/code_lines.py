@@ -178,7 +178,7 @@ def list_lines(
     lines += _stack_lines(listed)
     if listed.fix:
         where = f"in {listed.fixed_function}, " if len(listed.places) > 1 else ""
-        if is_doubtful:
+        if is_doubtful and not listed.fix.startswith("if "):  # two conditions read as a riddle
             where = f"if it leaked in {listed.fixed_function}, "
         lines.append(HolderLine(FIX, safe(where + listed.fix) + restart))
     return lines

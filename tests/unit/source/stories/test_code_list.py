@@ -93,6 +93,18 @@ def test_places_that_fit_equally_well_are_ordered_by_their_release():
     assert code_lines(report)[1].text.startswith("if it leaked in finding, ")
 
 
+def test_fix_with_a_condition_of_its_own_gets_no_second_one():
+    code = (
+        "func enter(ids []string) {\nfor _, id := range ids {\n"
+        'm := concurrency.NewMutex(shared, "/locks/stock/"+id)\n'
+        "m.Lock(ctx)\ndefer m.Unlock(context.TODO())\n}\nwork()\n}\n"
+    )
+
+    report = scan(module(CONCURRENCY + code + function("other", RELEASES["deferred"][0])))
+
+    assert code_lines(report)[1].text.startswith("in enter, if the function needs")
+
+
 @pytest.mark.parametrize("release", [name for name in RELEASES if name != "finding"])
 def test_fact_gets_no_fix_and_changes_no_step(release):
     report = scan(module(CONCURRENCY + function("f", RELEASES[release][0], '"stock/7"') + FINISH))
