@@ -302,7 +302,7 @@ class Interview(Struct):
 def _ask_kind(dialog: Dialog, family: Family) -> Answer:
     choices = {
         Answer.JOB: "a job",
-        Answer.LEADER: "a leader",
+        Answer.LEADER: "a leader, or held for life",
         Answer.LEAK: "a deadlock" if family.doubt is ReasonToAsk.DEADLOCK else "a leak",
         Answer.NOT_A_LOCK: "not a lock",
         Answer.SKIP: "not sure",
