@@ -5,6 +5,10 @@ CHART=src/deploy/chart
 
 prepare() {
   from_debian openssl
+  install_kubernetes
+}
+
+install_kubernetes() {
   from_conda_forge "$ROOT/build/helm" kubernetes-helm # 4 or later: Helm 3 cannot roll back to a claim that it has kept
   from_conda_forge "$ROOT/build/kubernetes" kubernetes-server kubernetes-client
 }
@@ -15,18 +19,19 @@ start_kubernetes() {
   export PATH=$ROOT/build/helm/bin:$ROOT/build/kubernetes/bin:$PATH KUBECONFIG=$PWD/kubeconfig HOME=$PWD
   openssl genrsa -out accounts.key 2048
   token=$(openssl rand -hex 16)
-  echo "$token,admin,1,system:masters" >tokens
+  printf '%s\n' "$token,admin,1,system:masters" "$(openssl rand -hex 16),team,2" >tokens
   kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
     --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 \
-    --cert-dir certs --token-auth-file tokens --service-account-issuer test \
+    --authorization-mode RBAC --cert-dir certs --token-auth-file tokens --service-account-issuer test \
     --service-account-key-file accounts.key --service-account-signing-key-file accounts.key >api.log 2>&1 &
   kubectl config set-cluster test --server https://127.0.0.1:6443 --certificate-authority certs/apiserver.crt
   kubectl config set-credentials admin --token "$token"
   kubectl config set-context test --cluster test --user admin --namespace locks
   kubectl config use-context test
   wait_until kubectl get --raw /readyz
+  # No kubelet renews a node's status, so its controller would soon call each one NotReady.
   kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false \
-    --flex-volume-plugin-dir plugins >controllers.log 2>&1 &
+    --controllers '*,-node-lifecycle-controller' --flex-volume-plugin-dir plugins >controllers.log 2>&1 &
   kubectl create namespace locks
   kubectl label namespace locks pod-security.kubernetes.io/{enforce,warn}=restricted
   wait_until kubectl get serviceaccount default

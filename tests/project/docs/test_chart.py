@@ -1,7 +1,6 @@
 """The Helm chart and the Containerfile under deploy/."""
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -14,27 +13,14 @@ from jsonschema import Draft7Validator, Draft202012Validator
 
 from lockdoctor import __version__
 from lockdoctor.cli import main
+from tests.project.docs.chart import CHART, HELM, rendered
 from tests.project.docs.operating import find_example
 from tests.project.docs.pages import Page
 from tests.support.paths import ROOT
 
-CHART = ROOT / "deploy" / "chart"
 CASES = sorted((CHART / "ci").glob("*.yaml"))
 PLATFORM = CHART / "ci" / "platform-values.yaml"
 BOTH = "--set=serve.enabled=true,persistence.enabled=false"
-HELM = os.environ.get("HELM") or shutil.which("helm")
-
-
-def rendered(*args: str, chart: Path = CHART) -> dict[str, Any]:
-    """Render the chart, and return its objects by kind."""
-    if not HELM:
-        pytest.skip("no helm in PATH")
-    command = [HELM, "template", "lockdoctor", str(chart), *args]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert result.returncode == 0, result.stderr
-    return {
-        manifest["kind"]: manifest for manifest in yaml.safe_load_all(result.stdout) if manifest
-    }
 
 
 @pytest.mark.parametrize("file", [CHART / "values.yaml", *CASES], ids=lambda file: file.stem)
