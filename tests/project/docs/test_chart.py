@@ -278,3 +278,19 @@ def test_helm_lint_passes() -> None:
     command = [str(HELM), "lint", "--strict", str(CHART)]
     result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert result.returncode == 0, result.stdout
+
+
+def test_first_check_and_the_notes_command_name_a_mistyped_key(tmp_path: Path, capsys) -> None:
+    """Helm cannot read TOML, so such a config installs."""
+    config = tmp_path / "lockdoctor.toml"
+    config.write_text('[[prefix]]\nprefix = "/my-lock/"\nmax_hodl = 3\n')
+    objects = rendered(f"--set-file=config={config}")
+    config.write_text(objects["ConfigMap"]["data"]["lockdoctor.toml"])
+    pod = objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    (test,) = re.findall(
+        r"`lockdoctor (selfcheck .*?)`", (CHART / "templates/NOTES.txt").read_text()
+    )
+
+    for args, status in ((pod["containers"][0]["args"], 3), (test.split(), 2)):
+        assert main.main([str(config) if arg.endswith(".toml") else arg for arg in args]) == status
+        assert 'unknown key "max_hodl"' in "".join(capsys.readouterr())
