@@ -7,6 +7,8 @@ from itertools import takewhile
 from lockdoctor.commands.manual.man_pages import ManPage
 
 URL = re.compile(r"\S*https?://[\w.:-]*\w")
+GENERAL = ("Arguments", "This run", "What to scan")
+"""These headings say nothing about their options, so they share one table."""
 INTRO = """\
 # Command line
 
@@ -38,7 +40,7 @@ def _section(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
     yield f"{'###' if page.is_topic else '##'} {_name(page)}\n"
     for text in page.description:
         yield f"{text}\n"
-    if not page.is_topic:
+    if not page.is_topic and page.usage != "[OPTIONS]":
         yield f"```text\nlockdoctor {_name(page)} {page.usage}\n```\n"
     yield from _options(page, topics)
     if page.examples:
@@ -52,6 +54,7 @@ def _section(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
 def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
     """Yield a table per option group, then one line that links the options described elsewhere."""
     links: dict[str, list[str]] = {}
+    tables: dict[str, list[tuple[str, str]]] = {}
     for heading, records in page.options.items():
         own = records
         for topic in takewhile(lambda topic: topic is not page, topics):
@@ -61,11 +64,15 @@ def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
                 which = "all" if topic.is_topic and records == described else names
                 links.setdefault(_link(topic), []).append(which)
                 own = [record for record in own if record not in shared]
-        if own:
-            rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in own)
-            yield _table((heading, "meaning"), rows)
+        rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in own)
+        tables.setdefault("Options" if heading in GENERAL else heading, []).extend(rows)
+    yield from (_table((heading, "meaning"), rows) for heading, rows in tables.items() if rows)
     if links:
-        parts = (f"{', '.join(names)} of {link}" for link, names in links.items())
+        whole = ", ".join(link for link, names in links.items() if names == ["all"])
+        parts = [
+            f"{', '.join(names)} of {link}" for link, names in links.items() if names != ["all"]
+        ]
+        parts += [f"all of {whole}"] if whole else []
         yield f"Shared options: {'; '.join(parts)}.\n"
 
 
