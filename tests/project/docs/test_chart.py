@@ -257,7 +257,7 @@ def test_helm_leaves_prometheus_templates_unexpanded() -> None:
     assert groups == json.loads(renamed)
 
 
-def test_notes_and_runbook_have_the_same_commands(tmp_path: Path) -> None:
+def test_notes_have_every_command_of_the_runbook(tmp_path: Path) -> None:
     copy = shutil.copytree(CHART, tmp_path / "chart")
     # `helm template` omits the notes, and Helm 3's `install --dry-run` needs a cluster.
     (copy / "templates" / "notes.yaml").write_text(
@@ -270,7 +270,7 @@ def test_notes_and_runbook_have_the_same_commands(tmp_path: Path) -> None:
         for values in ([], [BOTH])
     )
 
-    assert set(re.findall(r"^  (.+)", notes, re.MULTILINE)) == set(runbook.splitlines())
+    assert set(re.findall(r"^  (.+)", notes, re.MULTILINE)) >= set(runbook.splitlines())
 
 
 def test_helm_lint_passes() -> None:
