@@ -17,7 +17,7 @@ session is dropped if:
 
 Garbage often has the ID in the ways of step 5. They forbid ending the lease, but do not hide that
 its lock has leaked, so `collected` leaves out steps 4 and 5. Each keepalive's messages have the ID
-too: see `_is_message` and `_needs_pointer`.
+too: see `_is_message`, `_is_leftover` and `_needs_pointer`.
 
 Only lease IDs and their states leave this module.
 """
@@ -55,6 +55,9 @@ _TINY_BLOCK_BYTES = 16
 
 _MAX_REQUEST_BYTES = 11
 """The size of a keepalive on the wire, which protobuf remembers in the request."""
+
+_MAX_PADDING_BYTES, _MAX_SMALL_SLOT_BYTES = 24, 128
+"""A slot of up to 512 bytes has this much padding. In a small one, that may well be a job's ID."""
 
 _BINARY = re.compile(rb"[\0-\x08\x0e-\x1f]")
 """A byte that no text has."""
@@ -171,7 +174,8 @@ class SessionReader:
                 if not is_new:
                     self._in_tiny_survivor.add(lease)
             elif is_new:
-                self._spare(lease)
+                if not _is_leftover(process, at, slot):
+                    self._spare(lease)
             elif may_be_in_use(process, at, slot):
                 self._note(lease, SessionState.ID_KEPT)
         return search
@@ -368,6 +372,16 @@ def _is_message(process: GoProcess, address: int, slot: Slot) -> bool:
     # The cluster and member IDs are hashes, so they are larger than any pointer.
     is_header = sum(word >= 1 << 48 for word in memory.read_words(before[-1], 3 * WORD_BYTES)) > 1
     return is_header and process.heap.read_slot(before[-1]).state is SlotState.NEW
+
+
+def _is_leftover(process: GoProcess, address: int, slot: Slot) -> bool:
+    """Return whether an ID in a new object is in etcd's reply to a waiter, or may be padding."""
+    # Since 1.24, Go does not clear the end of a slot, which often has an old keepalive's reply.
+    is_padding = slot.start + slot.size_bytes - address <= _MAX_PADDING_BYTES
+    # In the KeyValue of a mutex, two equal revisions, version 1 and no value precede the lease.
+    created, modified, *rest = process.memory.read_words(address - 6 * WORD_BYTES, 6 * WORD_BYTES)
+    is_key_value = created == modified > 0 and rest == [1, 0, 0, 0]
+    return is_key_value or (is_padding and slot.size_bytes > _MAX_SMALL_SLOT_BYTES)
 
 
 def _needs_pointer(slot: Slot) -> bool:

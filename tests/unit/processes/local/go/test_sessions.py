@@ -293,9 +293,15 @@ def test_id_does_not_count_in_a_reply_that_came_after_the_last_collection(
         pytest.param(27, (HEAP, LEASE, 0, 3, 0, 11), NEW, ID_KEPT, id="task with a count"),
         pytest.param(21, (LEASE, 0, 0), NEW, ID_KEPT, id="result without an error"),
         pytest.param(27, (HEAP, 8, LEASE), NEW, ID_KEPT, id="task with a name"),
+        pytest.param(27, (HEAP, 9, 16, 5, 5, 1, 0, 0, 0, LEASE), NEW, DROPPED, id="holder's key"),
+        pytest.param(27, (HEAP, 9, 16, 5, 6, 1, 0, 0, 0, LEASE), NEW, ID_KEPT, id="other numbers"),
+        pytest.param(27, (*[0] * 41, LEASE, 60, 0), NEW, DROPPED, id="padding of a large slot"),
+        pytest.param(27, (*[0] * 41, LEASE, 60, 0), SURVIVOR, ID_KEPT, id="the same, surviving"),
+        pytest.param(27, (*[0] * 40, LEASE, 0, 0, 0), NEW, ID_KEPT, id="field before the padding"),
+        pytest.param(27, (*[0] * 15, LEASE), NEW, ID_KEPT, id="last field of a small struct"),
     ],
 )
-def test_id_counts_in_a_new_object_with_pointers_unless_that_is_a_request(
+def test_id_counts_in_a_new_object_with_pointers_unless_the_client_left_it(
     version, words, slot, state
 ):
     process = Process(version)
