@@ -10,10 +10,6 @@ from lockdoctor.options.formats import FormatFlags, ListFormatFlags
 from lockdoctor.options.parsers import RUN_HEADING, duration, option, option_group, positive_int
 from lockdoctor.options.sources import (
     SOURCES_HEADING,
-    AddressFlags,
-    CodeFlags,
-    MetricsFlags,
-    PidFlags,
     ProcessFlags,
 )
 
@@ -123,28 +119,17 @@ class SetupFlags(HistoryFlags, LimitFlags, ConnectionFlags):
     """
     The flags of every command that scans, from which `scan/prepare` sets up its run.
 
-    Subclasses repeat these base classes, with their own in between, to set the order of the help.
+    A subclass repeats a base class only to list its own options before that one in the help.
     """
 
 
 @option_group
-class LockFlags(
-    SetupFlags, PositionalPrefixFlags, LookupFlags, HistoryFlags, LimitFlags, ConnectionFlags
-):
+class LockFlags(PositionalPrefixFlags, LookupFlags, SetupFlags):
     """The flags of every command that scans prefixes."""
 
 
 @option_group
-class ListFlags(
-    LockFlags,
-    PositionalPrefixFlags,
-    ListFormatFlags,
-    TableFlags,
-    LookupFlags,
-    HistoryFlags,
-    LimitFlags,
-    ConnectionFlags,
-):
+class ListFlags(LockFlags, PositionalPrefixFlags, ListFormatFlags, TableFlags, LookupFlags):
     """The options of `list`."""
 
 
@@ -157,13 +142,6 @@ class ScanFlags(
     TableFlags,
     DetailFlags,
     LookupFlags,
-    HistoryFlags,
-    LimitFlags,
     ProcessFlags,
-    PidFlags,
-    CodeFlags,
-    MetricsFlags,
-    AddressFlags,
-    ConnectionFlags,
 ):
     """The options of `scan`."""

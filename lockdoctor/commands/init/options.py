@@ -3,9 +3,9 @@
 from typing import ClassVar
 
 from lockdoctor.commands.check.options import ExpiryFlags
-from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
+from lockdoctor.options.cluster import PositionalPrefixFlags
 from lockdoctor.options.parsers import RUN_HEADING, duration, option, option_group
-from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
+from lockdoctor.options.run import LockFlags, LookupFlags
 
 
 @option_group
@@ -20,14 +20,5 @@ class WriteFlags:
 
 
 @option_group
-class InitFlags(
-    LockFlags,
-    PositionalPrefixFlags,
-    WriteFlags,
-    LookupFlags,
-    HistoryFlags,
-    LimitFlags,
-    ExpiryFlags,
-    ConnectionFlags,
-):
+class InitFlags(LockFlags, PositionalPrefixFlags, WriteFlags, LookupFlags, ExpiryFlags):
     """The options of `init`."""

@@ -3,26 +3,13 @@
 from pathlib import Path
 from typing import ClassVar
 
-from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.options.parsers import RUN_HEADING, argument, option, option_group
-from lockdoctor.options.run import DetailFlags, HistoryFlags, SamplingFlags, SetupFlags
-from lockdoctor.options.sources import AddressFlags, CodeFlags, MetricsFlags, PidFlags, ProcessFlags
+from lockdoctor.options.run import DetailFlags, SamplingFlags, SetupFlags
+from lockdoctor.options.sources import ProcessFlags
 
 
 @option_group
-class ShowFlags(
-    SetupFlags,
-    SamplingFlags,
-    DetailFlags,
-    HistoryFlags,
-    LimitFlags,
-    ProcessFlags,
-    PidFlags,
-    CodeFlags,
-    MetricsFlags,
-    AddressFlags,
-    ConnectionFlags,
-):
+class ShowFlags(SamplingFlags, DetailFlags, SetupFlags, ProcessFlags):
     """The options of `show`."""
 
     heading: ClassVar[str] = RUN_HEADING
