@@ -109,12 +109,12 @@ def parse_history_location(text: str) -> HistoryLocation:
     """
     if scheme := _URL_SCHEME.match(text):
         return DatabaseAddress(f"postgresql:{text[scheme.end() :]}")
-    if os.path.exists(text):  # noqa: PTH110  # Path.exists can raise an error that quotes the text
+    if os.path.exists(text):  # noqa: PTH110  # unlike Path, it is false for an empty text
         return expand_home(text)
     settings = _SETTING.findall(text)
     is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
     if not is_database or _SETTING.sub("", text).strip():
-        has_directory = os.path.isdir(Path(text).parent)  # noqa: PTH112  # as above
+        has_directory = Path(text).parent.is_dir()
         if _CONNECTION_STRING.search(text) or (
             _PASSWORD_WITH_SLASH.match(text) and not has_directory
         ):

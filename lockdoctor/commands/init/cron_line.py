@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.config.connection import ConnectionValues, find_differences, with_absolute_paths
-from lockdoctor.config.file import Config, is_pipe
+from lockdoctor.config.file import Config
 from lockdoctor.config.user_flags import format_flags, format_limit_flags
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import outermost_prefixes
@@ -88,7 +88,7 @@ def replace_secrets(
         preparations.append(Instruction(f"First save the {noun}{whose} for cron{waits}:", command))
     for setting, noun in _TLS_FILES.items():
         file = values.get(setting, "")
-        if is_descriptor_path(file) or is_pipe(Path(file)):
+        if is_descriptor_path(file) or Path(file).is_fifo():
             path = _name_state_file(f"etcd-{setting}", _identify_login(values), environ)
             values[setting] = str(path)
             sentence = f"First save the {noun} for cron (replace FILE with its `<(...)`):"

@@ -87,7 +87,7 @@ def _check_history(
         return
     location = resolve_history_place(flags.history, environ, config)
     subject = LocalFile("history", str(location))
-    if isinstance(location, Path) and not _may_exist(location):
+    if isinstance(location, Path) and not location.exists():
         yield _check_creatable(subject, location, HISTORY)
         return
     try:
@@ -101,7 +101,7 @@ def _check_journal(configured_path: Path | None, environ: Mapping[str, str]) -> 
     """Check whether the journal can be read or, if it does not exist yet, created."""
     path = journal_path(configured_path, environ)
     subject = LocalFile("journal", str(path))
-    if not _may_exist(path):
+    if not path.exists():
         return _check_creatable(subject, path, JOURNAL)
     journal = FileJournal(path)
     try:
@@ -111,14 +111,6 @@ def _check_journal(configured_path: Path | None, environ: Mapping[str, str]) -> 
     return StepResult(
         subject=subject, note="; ".join([count(entry_count, "entry", "entries"), *journal.notes])
     )
-
-
-def _may_exist(path: Path) -> bool:
-    """Return whether a file exists; True if unknown, so that opening it gives the reason."""
-    try:
-        return path.exists()
-    except OSError:
-        return True
 
 
 def _check_creatable(subject: LocalFile, path: Path, kind: FileKind) -> StepResult:

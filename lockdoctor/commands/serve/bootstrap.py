@@ -12,7 +12,7 @@ from lockdoctor.commands.serve.monitors import ClusterSource, ViewerTracker
 from lockdoctor.commands.serve.options import ServeFlags
 from lockdoctor.commands.serve.reload import ServerSetup
 from lockdoctor.commands.serve.web_config import WebConfig, read_web_config
-from lockdoctor.config.file import Config, find_config, is_pipe
+from lockdoctor.config.file import Config, find_config
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.reader import HistoryReader, open_reader
 from lockdoctor.runtime.clock import SystemClock
@@ -37,7 +37,7 @@ HISTORY_BUSY_TIMEOUT_S = 0.5
 def make_config_reader(flags: ServeFlags) -> Callable[[], Config]:
     """Return a function that reads lockdoctor.toml, but a pipe only once: it is empty then."""
     file, read = find_config(flags.config, os.environ), partial(load_config, flags)
-    return cache(read) if file and is_pipe(file) else read
+    return cache(read) if file and file.is_fifo() else read
 
 
 def load_setup(

@@ -538,13 +538,16 @@ def test_inaccessible_config_directory_is_skipped(
 ) -> None:
     """`sudo -u` keeps HOME, so the directory may belong to another user."""
 
-    def denied(path: Path) -> bool:
+    def denied(path: Path, **_: object) -> None:
         raise PermissionError(13, "Permission denied", str(path))
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Path, "is_file", denied)
+    Path("lockdoctor.toml").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr("os.stat", denied)
+        found = find_config(None, {"HOME": str(tmp_path)})
 
-    assert find_config(None, {"HOME": str(tmp_path)}) is None
+    assert found is None
 
 
 def test_accepting_verdict_that_is_not_a_finding_is_rejected(tmp_path: Path) -> None:
