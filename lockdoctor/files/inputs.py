@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import cast
 lazy import gzip
+lazy from concurrent.futures import Future
 
 from msgspec import Struct
 
@@ -116,17 +117,13 @@ def read_bytes(file: FileName, kind: InputKind) -> bytes:
     Raises:
         InputError: The file is missing, unreadable or too large, or its writer took too long.
     """
-
-    def read() -> bytes:
-        return _read_whole(file, kind)
-
     identity = _identify_pipe(file)
     if identity is None:
-        return _within_pipe_timeout(read, file, kind)
+        return _within_pipe_timeout(_read_whole, file, kind)
     pipe = _pipes.setdefault(identity, _Pipe())
     with pipe.lock:
         if pipe.content is None:
-            pipe.content = _within_pipe_timeout(read, file, kind)
+            pipe.content = _within_pipe_timeout(_read_whole, file, kind)
         return pipe.content
 
 
@@ -140,29 +137,27 @@ def preload_pipe(file: FileName | None, kind: InputKind) -> None:
         read_bytes(file, kind)
 
 
-def _within_pipe_timeout[T](work: Callable[[], T], file: FileName, kind: InputKind) -> T:
+def _within_pipe_timeout[T](
+    work: Callable[[FileName, InputKind], T], file: FileName, kind: InputKind
+) -> T:
     """Open or read a file with `work`. Only a regular file is sure not to block."""
     if _pipe_timeout_s is None or os.path.isfile(file):  # noqa: PTH113  # never raises
-        return work()
-    results: list[T] = []
-    errors: list[Exception] = []
+        return work(file, kind)
+    outcome: Future[T] = Future()
 
     def run() -> None:
         try:
-            results.append(work())
+            outcome.set_result(work(file, kind))
         except Exception as error:  # noqa: BLE001  # raised again in the calling thread
-            errors.append(error)
+            outcome.set_exception(error)
 
     # A read cannot be canceled, so the thread is abandoned at the timeout.
-    thread = threading.Thread(target=run, daemon=True)
-    thread.start()
-    thread.join(min(_pipe_timeout_s, threading.TIMEOUT_MAX))
-    if errors:
-        raise errors[0]
-    if not results:
+    threading.Thread(target=run, daemon=True).start()
+    try:
+        return outcome.result(min(_pipe_timeout_s, threading.TIMEOUT_MAX))
+    except TimeoutError:
         reason = "the pipe did not end within --timeout"
-        raise InputError(kind.name, file, reason, "Check the command that writes to it.")
-    return results[0]
+        raise InputError(kind.name, file, reason, "Check the command that writes to it.") from None
 
 
 @contextlib.contextmanager
@@ -232,7 +227,7 @@ def open_input(file: FileName, kind: InputKind) -> io.BufferedReader:
         InputError: The file cannot be opened, or it is standard input and that is a terminal.
     """
     # Opening a FIFO waits for its writer.
-    return _within_pipe_timeout(lambda: _open(file, kind), file, kind)
+    return _within_pipe_timeout(_open, file, kind)
 
 
 def _open(file: FileName, kind: InputKind) -> io.BufferedReader:

@@ -6,6 +6,7 @@ import re
 import select
 import sys
 import termios
+import tty
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TextIO
@@ -24,9 +25,6 @@ ESCAPE_TIMEOUT_S = 0.025
 
 _INCOMPLETE_SEQUENCE = re.compile(rb"\x1b([\[O][0-9;]*)?$")
 """Matches input that ends in the middle of an escape sequence."""
-
-_INPUT_FLAGS, _LOCAL_FLAGS = 0, 3
-"""The positions of iflag and lflag in the list that termios.tcgetattr() returns."""
 
 
 class Terminal:
@@ -56,8 +54,8 @@ class Terminal:
     def enter_full_screen(self) -> None:
         """Switch to full-screen mode. Called again when the process resumes after Ctrl-Z."""
         attributes = [*self._original_attributes]
-        attributes[_INPUT_FLAGS] &= ~termios.IXON  # Ctrl-S would freeze the screen, including q
-        attributes[_LOCAL_FLAGS] &= ~(termios.ICANON | termios.ECHO)
+        attributes[tty.IFLAG] &= ~termios.IXON  # Ctrl-S would freeze the screen, including q
+        attributes[tty.LFLAG] &= ~(termios.ICANON | termios.ECHO)
         termios.tcsetattr(self.input_fd, termios.TCSADRAIN, attributes)
         self._write(ENTER_FULL_SCREEN)
         self.clear()
