@@ -1,23 +1,24 @@
 """Read the [[prefix]] and [[lock]] tables of lockdoctor.toml."""
 
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
 from lockdoctor.config.toml_values import (
-    as_action,
     as_count,
     as_duration,
     as_duration_or_off,
     as_duration_or_zero,
-    as_kind,
     as_limit,
+    as_one_of,
     as_prefix,
     as_prefix_hex,
     as_text,
     as_url,
 )
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import (
     LIMITS,
@@ -211,7 +212,7 @@ _CONVERTERS: dict[Syntax, Converter] = {
     "time or 0": as_duration_or_zero,
     "time or off": as_duration_or_off,
     "count": as_count,
-    "kind": as_kind,
+    "kind": partial(as_one_of, [kind for kind in Kind if kind not in {Kind.UNKNOWN, Kind.DATA}]),
     "prefix": as_prefix,
     "url": as_url,
 }
@@ -241,7 +242,7 @@ _LOCK: Schema = {
     **_build_schema(lambda limit: limit.about in {"hold", "lock"}),
 }
 _TREAT: Schema = {
-    "treat": ("how", as_action),
+    "treat": ("how", partial(as_one_of, (Action.REVOKE, Action.RELEASE, Action.QUARANTINE))),
     "treat_min_held": ("min_held_s", as_duration),
     "treat_min_runs": ("min_runs", as_count),
     "treat_max_per_run": ("max_per_run", as_count),

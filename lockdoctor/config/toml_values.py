@@ -9,10 +9,7 @@ from datetime import date, datetime
 from typing import Any
 
 from lockdoctor.config.connection import split_endpoints
-from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.durations import parse_duration
-from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.parsers import parse_bool
 lazy from lockdoctor.runtime.http_client import parse_address  # rarely needed, and slow to import
@@ -92,17 +89,7 @@ def as_count(raw: Any) -> int:
     return raw
 
 
-def as_kind(raw: Any) -> Kind:
-    """Return a kind of key that can be configured."""
-    return _one_of(raw, (kind for kind in Kind if kind not in {Kind.UNKNOWN, Kind.DATA}))
-
-
-def as_finding_verdict(raw: Any) -> VerdictKind:
-    """Return the named verdict, which must be one that is reported as a finding."""
-    return _one_of(raw, (kind for kind in VerdictKind if kind not in HARMLESS_VERDICTS))
-
-
-def _one_of[E: enum.Enum](raw: Any, members: Iterable[E]) -> E:
+def as_one_of[E: enum.Enum](members: Iterable[E], raw: Any) -> E:
     """Return the enum member with this value, ignoring case and accepting _ or spaces for -."""
     by_value = {member.value: member for member in members}
     name = re.sub(r"[\s_]+", "-", str(raw).strip().lower())
@@ -120,11 +107,6 @@ def as_date(raw: Any) -> date:
         return raw
     day = raw.date() if isinstance(raw, datetime) else "YYYY-MM-DD"
     raise ValueError(f"must be a date without quotes, like {day}")
-
-
-def as_action(raw: Any) -> Action:
-    """Return the action that `treat` names."""
-    return _one_of(raw, (Action.REVOKE, Action.RELEASE, Action.QUARANTINE))
 
 
 def as_prefix(raw: Any) -> bytes:
