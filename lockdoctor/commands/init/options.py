@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from lockdoctor.commands.check.options import ExpiryFlags
 from lockdoctor.options.cluster import PositionalPrefixFlags
 from lockdoctor.options.parsers import RUN_HEADING, duration, option, option_group
 from lockdoctor.options.run import LockFlags, LookupFlags
+from lockdoctor.options.sources import MetricsFlags
 
 
 @option_group
@@ -20,5 +20,5 @@ class WriteFlags:
 
 
 @option_group
-class InitFlags(LockFlags, PositionalPrefixFlags, WriteFlags, LookupFlags, ExpiryFlags):
+class InitFlags(LockFlags, PositionalPrefixFlags, WriteFlags, LookupFlags, MetricsFlags):
     """The options of `init`."""

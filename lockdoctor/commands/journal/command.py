@@ -2,8 +2,7 @@
 
 import typer
 
-from lockdoctor.commands.journal.options import EntryFlags, ListFlags, RestoreFlags
-from lockdoctor.options.cluster import ConnectionFlags
+from lockdoctor.commands.journal.options import EntryFlags, ListFlags, RestoreCommandFlags
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags
 from lockdoctor.options.run import JournalFlags
 from lockdoctor.options.typer_adapter import ListingGroup, SectionedCommand, to_typer_callback
@@ -38,20 +37,14 @@ def show(entry: EntryFlags, format_flags: FormatFlags, journal: JournalFlags) ->
     return journal_query.show_entry(entry, format_flags, journal)
 
 
-def restore(
-    entry: EntryFlags,
-    flags: RestoreFlags,
-    format_flags: FormatFlags,
-    journal: JournalFlags,
-    connection: ConnectionFlags,
-) -> int:
+def restore(flags: RestoreCommandFlags) -> int:
     """
     Restore the keys that an entry deleted, unless they exist again.
 
     Prints a plan and asks first. A key gets its old value back, but not its
     old lease. A lock's key joins the end of the queue.
     """
-    return restoration.restore_entry(entry, flags, format_flags, journal, connection)
+    return restoration.restore_entry(flags)
 
 
 group = typer.Typer(cls=ListingGroup, rich_markup_mode=None, add_completion=False)

@@ -5,6 +5,8 @@ from typing import ClassVar
 
 import typer
 
+from lockdoctor.options.cluster import ConnectionFlags
+from lockdoctor.options.formats import FormatFlags
 from lockdoctor.options.parsers import (
     RUN_HEADING,
     argument,
@@ -13,6 +15,7 @@ from lockdoctor.options.parsers import (
     option_group,
     positive_int,
 )
+from lockdoctor.options.run import JournalFlags
 
 MAX_TTL_S = 9_000_000_000
 """
@@ -62,3 +65,8 @@ class RestoreFlags:
     )
     yes: bool = option("-y --yes", "Restore without asking.", False)
     dry_run: bool = option("--dry-run", "Print the plan and change nothing.", False)
+
+
+@option_group
+class RestoreCommandFlags(EntryFlags, RestoreFlags, FormatFlags, JournalFlags, ConnectionFlags):
+    """The options of `journal restore`."""

@@ -8,7 +8,7 @@ from functools import partial
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.commands.journal.options import EntryFlags, RestoreFlags
+from lockdoctor.commands.journal.options import RestoreCommandFlags, RestoreFlags
 from lockdoctor.commands.journal.query import MAX_KEYS
 from lockdoctor.commands.revoke.json_output import write_restore
 from lockdoctor.commands.revoke.render import RESULT_STYLES
@@ -23,9 +23,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import ConfigError
-from lockdoctor.options.cluster import ConnectionFlags
-from lockdoctor.options.formats import FormatFlags, OutputFormat
-from lockdoctor.options.run import JournalFlags
+from lockdoctor.options.formats import OutputFormat
 from lockdoctor.output.terminal.layout import indented
 from lockdoctor.output.terminal.table import Column, PlainTable
 from lockdoctor.remediation.bootstrap import RemediationRunner
@@ -87,23 +85,17 @@ def _render_key_table(rows: Sequence[tuple[LockKey, str]]) -> Iterator[Renderabl
         yield Text(and_more(len(rows) - MAX_KEYS, "more key"))
 
 
-def restore_entry(
-    entry: EntryFlags,
-    flags: RestoreFlags,
-    form: FormatFlags,
-    journal: JournalFlags,
-    connection: ConnectionFlags,
-) -> ExitStatus:
+def restore_entry(flags: RestoreCommandFlags) -> ExitStatus:
     """Run `journal restore`: plan, confirm and execute it, and return the exit status."""
-    journal_file = FileJournal(journal_path(journal.journal, os.environ))
-    is_json = form.format == OutputFormat.JSON
+    journal_file = FileJournal(journal_path(flags.journal, os.environ))
+    is_json = flags.format == OutputFormat.JSON
     will_act = not flags.dry_run and (flags.yes or (not is_json and can_prompt()))
     if will_act:
         journal_file.require_writable()
-    journal_entry = journal_file.find_by_prefix(entry.entry)
+    journal_entry = journal_file.find_by_prefix(flags.entry)
     wanted = _parse_wanted_keys(journal_entry, flags)
-    config = load_config(connection)
-    settings = resolve_connection_settings(connection, config, os.environ)
+    config = load_config(flags)
+    settings = resolve_connection_settings(flags, config, os.environ)
     warn_if_made_elsewhere("entry", journal_entry.intent.endpoints, settings)
     runner = RemediationRunner(settings, journal_file, config.registry)
     with report_interrupted_planning():
@@ -112,7 +104,7 @@ def restore_entry(
         )
     will_restore = bool(plan.keys) and will_act
     if not is_json:
-        heading = render_plan_heading(connection.cluster, settings, config.shown_file)
+        heading = render_plan_heading(flags.cluster, settings, config.shown_file)
         write_rendered([heading, *render_restore_plan(plan, will_act=will_restore)], "the plan")
     elif not will_restore:
         write_output("the plan", lambda out: write_restore(plan, None, out))
@@ -124,7 +116,7 @@ def restore_entry(
 
     def print_result(restored: ActionResult[RestorePlan]) -> bool:
         write = partial(write_restore, plan, restored)
-        write_result(form.format, "the result", write, render_restore_result(restored))
+        write_result(flags.format, "the result", write, render_restore_result(restored))
         return restored.is_complete and not plan.left
 
     return runner.run_writes(

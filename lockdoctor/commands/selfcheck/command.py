@@ -1,9 +1,6 @@
 """The `selfcheck` command."""
 
-from lockdoctor.commands.check.options import ExpiryFlags
-from lockdoctor.options.cluster import ConnectionFlags, PositionalPrefixFlags
-from lockdoctor.options.formats import FormatFlags
-from lockdoctor.options.run import HistoryFlags, JournalFlags
+from lockdoctor.commands.selfcheck.options import SelfcheckFlags
 lazy from lockdoctor.commands.selfcheck.runner import run_selfcheck  # loads grpc and rich
 
 EXAMPLES = """\b
@@ -17,14 +14,7 @@ etcd, 130 interrupted.
 """
 
 
-def selfcheck(
-    format_flags: FormatFlags,
-    targets: PositionalPrefixFlags,
-    history: HistoryFlags,
-    journal: JournalFlags,
-    metrics: ExpiryFlags,
-    connection: ConnectionFlags,
-) -> int:
+def selfcheck(flags: SelfcheckFlags) -> int:
     """
     Check the connection and permissions, and print a least-privilege role.
 
@@ -32,4 +22,4 @@ def selfcheck(
     tries each request that a scan sends, looks for the leader's metrics, and
     opens the history and the journal. It never writes to etcd.
     """
-    return run_selfcheck(format_flags, targets, history, journal, metrics, connection)
+    return run_selfcheck(flags)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from lockdoctor.commands.selfcheck.options import SelfcheckFlags
 from lockdoctor.commands.selfcheck.probes import inspect_cluster
 from lockdoctor.commands.selfcheck.render import selfcheck_parts, write_json
 from lockdoctor.commands.selfcheck.rules import LocalFile, ScanStep, StepResult, analyze
@@ -22,10 +23,9 @@ from lockdoctor.files.safe_writes import FileKind, can_write_in, require_writabl
 from lockdoctor.history.database.paths import HISTORY
 from lockdoctor.history.location import resolve_history_place
 from lockdoctor.history.reader import open_reader
-from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags, select_prefixes
-from lockdoctor.options.formats import FormatFlags, OutputFormat
-from lockdoctor.options.run import HistoryFlags, JournalFlags
-from lockdoctor.options.sources import MetricsFlags
+from lockdoctor.options.cluster import select_prefixes
+from lockdoctor.options.formats import OutputFormat
+from lockdoctor.options.run import HistoryFlags
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
 from lockdoctor.remediation.journal_file import JOURNAL, FileJournal, journal_path
 from lockdoctor.runtime.clock import SystemClock
@@ -36,34 +36,27 @@ from lockdoctor.runtime.terminal import write_result
 from lockdoctor.scan.prepare import default_to_all_keys, load_config, resolve_connection_settings
 
 
-def run_selfcheck(
-    form: FormatFlags,
-    targets: PrefixFlags,
-    history: HistoryFlags,
-    journal: JournalFlags,
-    metrics: MetricsFlags,
-    connection: ConnectionFlags,
-) -> ExitStatus:
+def run_selfcheck(flags: SelfcheckFlags) -> ExitStatus:
     """Check everything that a scan needs, and print the results."""
-    config = load_config(connection)
-    if form.format == OutputFormat.TABLE:
-        targets = default_to_all_keys(targets, config)
-    scan_prefixes = select_prefixes(targets, config.tables)
-    settings = resolve_connection_settings(connection, config, os.environ)
-    reads_metrics = metrics.reads_metrics()
+    config = load_config(flags)
+    if flags.format == OutputFormat.TABLE:
+        flags = default_to_all_keys(flags, config)
+    scan_prefixes = select_prefixes(flags, config.tables)
+    settings = resolve_connection_settings(flags, config, os.environ)
+    reads_metrics = flags.reads_metrics()
     clock = SystemClock()
     stop = StopRequest()
     signals = SignalAwareRunner(stop)
     facts = signals.run(inspect_cluster(settings, clock, scan_prefixes, stop))
     if reads_metrics and facts.steps and not signals.received:
-        fault = SignalAwareRunner().run(probe_expiry_count(metrics.metrics, settings))
+        fault = SignalAwareRunner().run(probe_expiry_count(flags.metrics, settings))
         step = StepResult(
             subject=ScanStep.READ_METRICS, failure=fault and fault.explain(), is_optional=True
         )
         facts = replace(facts, steps=(*facts.steps, step))
     local = (
-        *_check_history(history, clock, os.environ, config),
-        _check_journal(journal.journal, os.environ),
+        *_check_history(flags, clock, os.environ, config),
+        _check_journal(flags.journal, os.environ),
         StepResult(
             subject="versions",
             note=", ".join(map(" ".join, installed_versions().items())),
@@ -71,7 +64,7 @@ def run_selfcheck(
     )
     result = analyze(replace(facts, local=local))
     write = partial(write_json, result, scan_prefixes)
-    write_result(form.format, "the result", write, selfcheck_parts(result, scan_prefixes))
+    write_result(flags.format, "the result", write, selfcheck_parts(result, scan_prefixes))
     if signals.received:
         return ExitStatus.INTERRUPTED
     if result.is_etcd_unreadable:
