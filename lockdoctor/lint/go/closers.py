@@ -122,7 +122,7 @@ def closes_previous(package: Package, resource: Resource) -> bool:
     function = inner.function
     handles = {
         handle
-        for handle in _handles_in_callee(resource)
+        for handle in _handles_in_callee(resource, function)
         if translate_to_caller(handle, resource.call, function)
     }
     start = PathState(is_open=True, handles=frozenset(handles))
@@ -136,16 +136,13 @@ def closes_previous(package: Package, resource: Resource) -> bool:
     return all(end.fate is Fate.CLOSED for end in success_ends) or closes_previous(package, inner)
 
 
-def _handles_in_callee(resource: Resource) -> set[Handle]:
+def _handles_in_callee(resource: Resource, method: Function) -> set[Handle]:
     """Return the fields that store a helper method's resource, as that method names them."""
-    inner, operand = (
-        resource.inner,
-        split_access_path(get_field(resource.call, "function", "operand")),
-    )
-    if inner is None or operand is None:
+    operand = split_access_path(get_field(resource.call, "function", "operand"))
+    if operand is None:
         return set()
     return {
-        Handle(inner.function.receiver, handle.path.removeprefix(operand[1]), handle.kind)
+        Handle(method.receiver, handle.path.removeprefix(operand[1]), handle.kind)
         for handle in resource.caller_handles
         if handle.root == operand[0]
     }

@@ -90,10 +90,7 @@ def _split_condition(node: Node | None) -> Iterator[str]:
     """Yield the simple conditions inside a compound one, each without its negation."""
     if node is None:
         return
-    if node.type in ("parenthesized_expression", "unary_expression") or _binary_operator(node) in (
-        "&&",
-        "||",
-    ):
+    if node.type in ("parenthesized_expression", "unary_expression") or _logical_operator(node):
         for operand in list_children(node):
             yield from _split_condition(operand)
     else:
@@ -126,11 +123,9 @@ def _assigned_names(node: Node) -> set[str]:
     if node.type == "var_declaration":
         specs = [spec for child in list_children(node) for spec in (child, *list_children(child))]
         return {node_text(name) for spec in specs for name in spec.children_by_field_name("name")}
-    return (
-        set()
-        if node.type == "binary_expression"
-        else {*map(node_text, list_children(get_field(node, "left")))}
-    )
+    if node.type == "binary_expression":
+        return set()
+    return {*map(node_text, list_children(get_field(node, "left")))}
 
 
 def _assignment_facts(node: Node, facts: Mapping[str, bool], errors: set[str]) -> Facts:
@@ -174,9 +169,10 @@ def _normalize_condition(node: Node) -> tuple[str, bool]:
     return source.replace(" != ", " == "), " != " in source
 
 
-def _binary_operator(node: Node) -> str:
-    """Return the operator of a binary expression; empty for any other node."""
-    return node_text(get_field(node, "operator")) if node.type == "binary_expression" else ""
+def _logical_operator(node: Node) -> str:
+    """Return the `&&` or `||` that joins two conditions; empty for any other node."""
+    operator = node_text(get_field(node, "operator"))
+    return operator if operator in ("&&", "||") else ""
 
 
 def _is_negation(node: Node) -> bool:
@@ -192,7 +188,7 @@ def _evaluate(node: Node, facts: Mapping[str, bool]) -> bool | None:
     if _is_negation(node):
         inner = _evaluate(list_children(node)[0], facts)
         return None if inner is None else not inner
-    if (operator := _binary_operator(node)) in ("&&", "||"):
+    if operator := _logical_operator(node):
         sides = {_evaluate(side, facts) for side in list_children(node)}
         short_circuit = operator == "||"
         if short_circuit in sides:
@@ -203,12 +199,12 @@ def _evaluate(node: Node, facts: Mapping[str, bool]) -> bool | None:
         is_nil = arguments and facts.get(f"{node_text(arguments[0])} == nil")
         is_test = _ERROR_TEST.search(node_text(get_field(node, "function")))
         return False if is_nil and is_test else facts.get(node_text(node))
-    atom, is_negated = _normalize_condition(node)
-    return _evaluate_atom(atom, facts, is_negated=is_negated)
+    return _evaluate_atom(node, facts)
 
 
-def _evaluate_atom(atom: str, facts: Mapping[str, bool], *, is_negated: bool) -> bool | None:
+def _evaluate_atom(node: Node, facts: Mapping[str, bool]) -> bool | None:
     """Evaluate a simple condition from the known facts. Return None if they do not decide it."""
+    atom, is_negated = _normalize_condition(node)
     left, _, right = atom.partition(" == ")
     known = facts.get(atom)
     if known is None and right and right != "nil" and facts.get(f"{left} == nil"):
@@ -222,7 +218,7 @@ def _facts_from_condition(node: Node, *, truth: bool) -> list[tuple[str, bool]]:
         return _facts_from_condition(list_children(node)[0], truth=truth)
     if _is_negation(node):
         return _facts_from_condition(list_children(node)[0], truth=not truth)
-    if (operator := _binary_operator(node)) in ("&&", "||"):
+    if operator := _logical_operator(node):
         if truth is not (operator == "&&"):
             return []  # a false && or a true || says nothing certain about either side
         return [

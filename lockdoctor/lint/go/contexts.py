@@ -142,9 +142,8 @@ def find_callers_limit(module: Siblings, origin: Origin, depth: int = 0) -> Orig
     if position is None or depth >= _MAX_CALLS:
         return None
     for caller, call in module.find_callers(origin.function):
-        for step in (
-            () if caller.file.is_test else trace_context(module, _argument(call, position), caller)
-        ):
+        context = None if caller.file.is_test else _argument(call, position)
+        for step in trace_context(module, context, caller):
             if step.has_deadline or step.is_request:
                 return step
             if (limit := find_callers_limit(module, step, depth + 1)) is not None:

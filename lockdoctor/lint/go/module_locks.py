@@ -99,14 +99,10 @@ def _find_helper(hold: CriticalSection) -> Helper | None:
         return None
     if hold.acquisition.kind == "Election" and (hold.helpers or function is not hold.function):
         return None  # leadership is won in the background, and lasts as long as its owner
-    returned = (
-        list(_find_returned_handles(hold))
-        if function is hold.function
-        else [*_find_retried_handles(hold)]
-    )
+    find_returned = _find_returned_handles if function is hold.function else _find_retried_handles
     paired = list(_find_paired_handles(hold)) if is_acquire_name(function.name) else []
     # A function that returns a token may expect it back, as in `locker.Unlock(token)`.
-    releases = sorted([*returned, *paired], key=lambda way: not _is_callable(way))
+    releases = sorted([*find_returned(hold), *paired], key=lambda way: not _is_callable(way))
     return Helper(function, hold, tuple(releases)) if any(map(_is_callable, releases)) else None
 
 

@@ -38,7 +38,13 @@ from lockdoctor.lint.go.repetition import may_never_end
 from lockdoctor.lint.go.resources import find_sessions
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
 from lockdoctor.lint.go.uses import LOCK_KINDS, Effect, Handle
 
 _RELEASES_OTHERWISE = re.compile(r"\.(Close|Orphan|Revoke|Delete)\(")
@@ -252,11 +258,8 @@ def check_lease_kept(package: Package) -> Iterator[Violation]:
 
 def _is_lock_key(key: Node, function: Function, package: Package) -> bool:
     """Return whether an expression is a `Key()` call on an etcd lock or election."""
-    method = get_field(key, "function")
-    lock = get_field(method, "operand")
-    if lock is None or node_text(get_field(method, "field")) != "Key":
-        return False
-    return bool(infer_etcd_type(lock, function, package))
+    lock = get_field(key, "function", "operand") if called_name(key) == "Key" else None
+    return lock is not None and bool(infer_etcd_type(lock, function, package))
 
 
 def check_nested_names(package: Package) -> Iterator[Violation]:

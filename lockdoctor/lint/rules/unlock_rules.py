@@ -310,14 +310,11 @@ def check_deferred_closes(locks: ModuleLocks, package: Package) -> Iterator[Viol
 
 def _hands_out(end: PathEnd, function: Function) -> bool:
     """Return whether a path gives its caller a lock: as a result, in a field, or in a closure."""
-    node = end.step.node
-    is_returned = end.fate is Fate.ESCAPED and node is not None and node.type == "return_statement"
-    if is_returned:  # a lock that is merely passed to a call is done with before the defer runs
-        values = return_values(node)
-        is_returned = any(
-            value.type != "call_expression" and re.search(r"\.(Unlock|Resign)\b", node_text(value))
-            for value in values
-        )
+    # A lock that is merely passed to a call is done with before the defer runs.
+    is_returned = end.fate is Fate.ESCAPED and any(
+        value.type != "call_expression" and re.search(r"\.(Unlock|Resign)\b", node_text(value))
+        for value in return_values(end.step.node)
+    )
     is_stored = end.fate is Fate.STORED and (
         any(handle.root.isdigit() for handle in end.surviving_handles)
         or is_acquire_name(function.name)

@@ -216,10 +216,9 @@ class LockCallers:
             return False
         function, node = site.function.outermost, site.call
         for _ in range(len(self.sites) + 3):
-            while node.parent is not None and node.type != "for_statement":
-                node = node.parent
-            if node.parent is not None or function.is_main:
-                return node.parent is None
+            is_in_loop = find_loop(node, function) is not None
+            if is_in_loop or function.is_main:
+                return not is_in_loop
             callers = list(self.analysis.module.find_callers(function))
             if len(callers) != 1:
                 return False
