@@ -56,8 +56,8 @@ from lockdoctor.lint.go.resources import (
     trace_locks_of,
 )
 from lockdoctor.lint.go.scopes import Function
-from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, node_text
+from lockdoctor.lint.go.states import Fate, PathEnd
+from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, is_within, node_text
 from lockdoctor.lint.go.types import list_types
 
 _LASTING_NAME = re.compile(r"(?i)lead|elect|regist|singleton|claim|hold|^(start|init|setup|new)")

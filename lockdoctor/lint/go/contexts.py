@@ -16,10 +16,10 @@ from lockdoctor.lint.go.scopes import (
     find_declaration,
     find_defining_call,
 )
-from lockdoctor.lint.go.states import is_within
 from lockdoctor.lint.go.syntax import (
     called_name,
     get_field,
+    is_within,
     list_arguments,
     list_children,
     node_text,
@@ -118,7 +118,7 @@ def _find_last_value(declared: Node, use: Node, function: Function) -> Node | No
     for name in reversed(
         [*file.find_references(node_text(use), declared.start_byte, use.start_byte)]
     ):
-        value = find_assigned_value(name, any_value=True)
+        value = find_assigned_value(file, name)
         if (
             value is not None
             and not is_within(use, value)
@@ -269,7 +269,7 @@ def find_canceled_field(package: Package, context: Node) -> Origin | None:
     """Return the call that creates a context in a field, if a `defer` there cancels it."""
     name = node_text(get_field(context, "field"))
     for file, field in package.find_field_uses(name) if name else ():
-        function, value = file.enclosing_function(field), find_assigned_value(field, any_value=True)
+        function, value = file.enclosing_function(field), find_assigned_value(file, field)
         if function is not None and value is not None:
             variable = value if value.type == "identifier" else field
             if call := find_context_canceled_on_return(function, node_text(variable)):

@@ -8,10 +8,10 @@ from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.control_flow import ExitKind, FlowStep, steps_after
 from lockdoctor.lint.go.libraries import is_inert, seems_inert
 from lockdoctor.lint.go.scopes import Function, GoFile
-from lockdoctor.lint.go.states import is_within
 from lockdoctor.lint.go.syntax import (
     find_call_nodes,
     get_field,
+    is_within,
     list_children,
     node_text,
     walk_ancestors,

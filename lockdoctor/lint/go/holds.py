@@ -32,11 +32,12 @@ from lockdoctor.lint.go.resources import (
     trace_paths,
 )
 from lockdoctor.lint.go.scopes import Function, find_assigned_value, find_defining_call
-from lockdoctor.lint.go.states import Fate, PathEnd, is_within
+from lockdoctor.lint.go.states import Fate, PathEnd
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
     get_field,
+    is_within,
     list_arguments,
     list_children,
     node_text,
@@ -398,7 +399,7 @@ class CriticalSection:
         """Whether the lock's variable is a copy of a field or global, as after `m := w.mutex`."""
         function = self.function
         origins = (
-            split_access_path(find_assigned_value(name, any_value=True))
+            split_access_path(find_assigned_value(function.file, name))
             for way in self.releases
             for name, _ in function.find_declarations(way.handle.root)
         )

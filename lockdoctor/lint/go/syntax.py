@@ -71,3 +71,8 @@ def list_children(node: Node | None) -> list[Node]:
     return (
         [] if node is None else [child for child in node.named_children if child.type != "comment"]
     )
+
+
+def is_within(inner: Node, outer: Node) -> bool:
+    """Return whether `inner` lies inside `outer` in the source."""
+    return outer.start_byte <= inner.start_byte and inner.end_byte <= outer.end_byte

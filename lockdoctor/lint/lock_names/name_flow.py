@@ -19,7 +19,7 @@ from lockdoctor.lint.go.packages import (
     Package,
     find_constructed_type,
 )
-from lockdoctor.lint.go.scopes import Function, GoFile, base_type_name
+from lockdoctor.lint.go.scopes import Function, GoFile, Write, base_type_name
 from lockdoctor.lint.go.syntax import (
     called_name,
     get_field,
@@ -36,7 +36,6 @@ from lockdoctor.lint.lock_names.name_text import (
     parse_literal,
 )
 from lockdoctor.lint.lock_names.name_writes import (
-    Write,
     find_field_writes,
     find_package_writes,
     find_reaching_writes,

@@ -2,76 +2,12 @@
 
 import re
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from tree_sitter import Node
 
 from lockdoctor.lint.go.packages import Package
-from lockdoctor.lint.go.scopes import Function, GoFile, list_struct_fields
-from lockdoctor.lint.go.states import is_within
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
-
-_SPECS = frozenset({"var_spec", "const_spec"})
-_STATEMENTS = frozenset(
-    {"short_var_declaration", "assignment_statement", "range_clause", "receive_statement"}
-)
-
-
-class Write(NamedTuple):
-    """A place where a variable or a field gets a value."""
-
-    file: GoFile
-    target: Node
-    statement: Node
-    value: Node | None
-    """None for the zero value, and if it is unknown, as in a `range` clause or after `&name`."""
-    result: int = 0
-    """Which result of `value` it gets, if that is a call."""
-
-    @property
-    def operator(self) -> str:
-        """`=`, `+=` or `&` (whose user may write anything); empty for a declaration."""
-        return node_text(get_field(self.statement, "operator"))
-
-    @property
-    def is_declaration(self) -> bool:
-        """Whether it declares the variable."""
-        return self.statement.type in _SPECS or any(
-            child.type == ":=" for child in self.statement.children
-        )
-
-    def always_precedes(self, use: Node) -> bool:
-        """Return whether every path to a later use runs this statement."""
-        block = self.statement.parent
-        while block is not None and block.type.startswith(("var_", "const_", "for_clause")):
-            block = block.parent
-        return block is not None and is_within(use, block)
-
-
-def as_write(file: GoFile, target: Node) -> Write | None:
-    """Return the write of which an expression is the target; None if it is only read there."""
-    parent = target.parent
-    if parent is None:
-        return None
-    if parent.type == "unary_expression" and node_text(get_field(parent, "operator")) == "&":
-        return Write(file, target, parent, None)
-    if parent.type in _SPECS:
-        statement, targets = parent, parent.children_by_field_name("name")
-        targets = [name for name in targets if name.is_named]
-        values = list_children(get_field(parent, "value"))
-    elif parent.parent is not None and parent.parent.type in _STATEMENTS:
-        statement = parent.parent
-        targets = list_children(get_field(statement, "left"))
-        right = get_field(statement, "right")
-        values = list_children(right) if right and right.type == "expression_list" else []
-    else:
-        return None
-    if target not in targets:
-        return None
-    index = targets.index(target)
-    if len(values) == len(targets):
-        return Write(file, target, statement, values[index])
-    return Write(file, target, statement, values[0] if values else None, index)
+from lockdoctor.lint.go.scopes import Function, GoFile, Write, as_write, list_struct_fields
+from lockdoctor.lint.go.syntax import is_within, node_text
 
 
 def find_reaching_writes(use: Node, function: Function) -> tuple[list[Write], bool]:

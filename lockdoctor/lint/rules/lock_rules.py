@@ -37,10 +37,11 @@ from lockdoctor.lint.go.releases import is_acquire_name, is_session
 from lockdoctor.lint.go.repetition import may_never_end
 from lockdoctor.lint.go.resources import find_sessions
 from lockdoctor.lint.go.scopes import Function, find_defining_call
-from lockdoctor.lint.go.states import Fate, PathEnd, is_within
+from lockdoctor.lint.go.states import Fate, PathEnd
 from lockdoctor.lint.go.syntax import (
     called_name,
     get_field,
+    is_within,
     list_arguments,
     list_children,
     node_text,

@@ -38,11 +38,12 @@ from lockdoctor.lint.go.packages import RELEASE_METHODS, Package, find_construct
 from lockdoctor.lint.go.releases import ReleaseEffect, find_ending, is_acquire_name, writes_keys
 from lockdoctor.lint.go.resources import find_sessions, trace_locks_of
 from lockdoctor.lint.go.scopes import Function, find_defining_call
-from lockdoctor.lint.go.states import Fate, PathEnd, is_within, return_values
+from lockdoctor.lint.go.states import Fate, PathEnd, return_values
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
     get_field,
+    is_within,
     list_arguments,
     list_children,
     node_text,

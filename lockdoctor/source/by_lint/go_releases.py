@@ -12,11 +12,12 @@ from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.scopes import Function
-from lockdoctor.lint.go.states import Fate, PathEnd, is_within
+from lockdoctor.lint.go.states import Fate, PathEnd
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
     get_field,
+    is_within,
     list_arguments,
     list_children,
     node_text,

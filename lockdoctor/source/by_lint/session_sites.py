@@ -13,8 +13,8 @@ from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
-from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import get_field, node_text, walk_ancestors
+from lockdoctor.lint.go.states import Fate, PathEnd
+from lockdoctor.lint.go.syntax import get_field, is_within, node_text, walk_ancestors
 from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
 from lockdoctor.source.by_lint.caller_sites import LockCallers
