@@ -8,7 +8,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.control_flow import reachable_steps, steps_after
-from lockdoctor.lint.go.packages import RELEASE_METHODS, Package, Siblings
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Module, Package
 from lockdoctor.lint.go.releases import ReleaseEffect, find_call_ending
 from lockdoctor.lint.go.scopes import (
     Function,
@@ -80,7 +80,7 @@ class Origin(NamedTuple):
         return names.index(name) if name in names else None
 
 
-def trace_context(module: Siblings, value: Node | None, function: Function) -> Iterator[Origin]:
+def trace_context(module: Module, value: Node | None, function: Function) -> Iterator[Origin]:
     """Yield what a context is derived from, back to a parameter or to where it is detached."""
     file, seen = function.file, set()
     # A literal can assign to the variable that it is called with.
@@ -136,7 +136,7 @@ def _argument(call: Node, position: int) -> Node | None:
     return next(iter(list_arguments(call)[position:]), None)
 
 
-def find_callers_limit(module: Siblings, origin: Origin, depth: int = 0) -> Origin | None:
+def find_callers_limit(module: Module, origin: Origin, depth: int = 0) -> Origin | None:
     """Return the deadline or request that ends a context parameter in some caller, if any."""
     position = origin.parameter
     if position is None or depth >= _MAX_CALLS:
@@ -151,7 +151,7 @@ def find_callers_limit(module: Siblings, origin: Origin, depth: int = 0) -> Orig
     return None
 
 
-def has_unseen_caller(module: Siblings, origin: Origin, depth: int = 0) -> bool:
+def has_unseen_caller(module: Module, origin: Origin, depth: int = 0) -> bool:
     """Return whether a context parameter can come from a function that has no caller in sight."""
     position = origin.parameter
     if position is None or depth >= _MAX_CALLS:
@@ -164,7 +164,7 @@ def has_unseen_caller(module: Siblings, origin: Origin, depth: int = 0) -> bool:
     )
 
 
-def unlocks_with(module: Siblings, function: Function, position: int, depth: int = 0) -> bool:
+def unlocks_with(module: Module, function: Function, position: int, depth: int = 0) -> bool:
     """Return whether a function's context parameter reaches etcd's Unlock or Resign undetached."""
     package = module.package_of(function.file)
     for call in function.calls if depth < _MAX_CALLS else ():
@@ -181,16 +181,14 @@ def unlocks_with(module: Siblings, function: Function, position: int, depth: int
     return False
 
 
-def find_client_context(module: Siblings, client: Node | None, function: Function) -> Node | None:
+def find_client_context(module: Module, client: Node | None, function: Function) -> Node | None:
     """Return the context that a function creates an etcd client with, maybe through a helper."""
     path = split_access_path(client)
     call = find_defining_call(function, path[0]) if path else None
     return None if call is None else _find_context_option(module, call, function, 0)
 
 
-def _find_context_option(
-    module: Siblings, call: Node, function: Function, depth: int
-) -> Node | None:
+def _find_context_option(module: Module, call: Node, function: Function, depth: int) -> Node | None:
     """Return the argument of a call that ends up as the `Context` of a `clientv3.Config`."""
     file, scope = function.file, function.node
     if file.etcd_function_name(call) == "New":
@@ -232,7 +230,7 @@ def find_done_wait(context: Node, call: Node, function: Function) -> Node | None
 
 
 def find_earlier_cancel(
-    module: Siblings, context: Node, call: Node, function: Function
+    module: Module, context: Node, call: Node, function: Function
 ) -> Node | None:
     """Return a call of a context's cancel function that can run before a deferred release."""
     release = function.find_step(call)

@@ -8,8 +8,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.edits import find_statement
 from lockdoctor.lint.go.holds import CriticalSection, Helper, Release, follow_acquisition
-from lockdoctor.lint.go.module import Module
-from lockdoctor.lint.go.packages import find_acquisitions
+from lockdoctor.lint.go.packages import Module, find_acquisitions
 from lockdoctor.lint.go.releases import (
     CLOSE_NAME,
     RELEASE_NAME,

@@ -7,7 +7,7 @@ from tree_sitter import Node
 from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.edits import find_loop
 from lockdoctor.lint.go.libraries import may_return_channel
-from lockdoctor.lint.go.module import Module
+from lockdoctor.lint.go.packages import Module
 from lockdoctor.lint.go.releases import is_acquire_name
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import (

@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import (
     COPIED_CONSTRUCTORS,
     LOCK_CONSTRUCTORS,
+    Module,
     Package,
     find_constructed_type,
 )

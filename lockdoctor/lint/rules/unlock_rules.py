@@ -32,9 +32,8 @@ from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.edits import find_statement, first_line
 from lockdoctor.lint.go.holds import CriticalSection
-from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
-from lockdoctor.lint.go.packages import RELEASE_METHODS, Package, find_constructed_type
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Module, Package, find_constructed_type
 from lockdoctor.lint.go.releases import ReleaseEffect, find_ending, is_acquire_name, writes_keys
 from lockdoctor.lint.go.resources import find_sessions, trace_locks_of
 from lockdoctor.lint.go.scopes import Function, find_defining_call

@@ -9,8 +9,8 @@ from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import PathWalker
 from lockdoctor.lint.go.edits import find_loop, find_statement, first_line
 from lockdoctor.lint.go.holds import CriticalSection
-from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
+from lockdoctor.lint.go.packages import Module
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate, PathEnd
 from lockdoctor.lint.go.syntax import (

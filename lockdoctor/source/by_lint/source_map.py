@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from lockdoctor.lint.engine import TOO_DEEP, Analysis, analyze_sources
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, LintRule, Violation
-from lockdoctor.lint.go.module import Module
+from lockdoctor.lint.go.packages import Module
 from lockdoctor.lint.go.repetition import may_repeat
 from lockdoctor.lint.source_files import Source
 from lockdoctor.source.by_lint.caller_sites import LockCallers
