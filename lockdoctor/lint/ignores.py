@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable
 
 from lockdoctor.lint.findings import Cause, Ignored, LintRule, Place, Severity, Violation, line_at
+from lockdoctor.lint.lookups import group_by
 
 _IGNORE_DIRECTIVE = rb"[ \t]*lockdoctor:[ \t]*ignore(?:\[([^\]\n]*)\])?[ \t]*([^\r\n]*)"
 
@@ -23,9 +24,7 @@ def apply_ignores(
     rule or matches no finding is itself reported, among the remaining findings.
     """
     remaining = dict(enumerate(findings))
-    by_line: dict[int, list[int]] = {}
-    for index, finding in remaining.items():
-        by_line.setdefault(finding.place.line, []).append(index)
+    by_line = group_by(remaining, lambda index: remaining[index].place.line)
     invalid, ignored = [], []
     line, counted_to = 1, 0
     for comment in _IGNORE_COMMENTS[path.rpartition(".")[2]].finditer(source):

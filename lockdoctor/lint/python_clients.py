@@ -10,10 +10,11 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
+from lockdoctor.lint.lookups import cached_method
 from lockdoctor.lint.python_syntax import UNPARSABLE, parse_python
 from lockdoctor.lint.source_files import Source
 
@@ -113,8 +114,6 @@ class PythonClients:
         }
         self.errors: dict[str, BaseException] = {}
         """Why each file that was needed could not be parsed."""
-        self._parse = cache(self._parse_file)
-        self._is_client = cache(self._check_client)
 
     def find_lock_calls(self, path: str) -> set[tuple[int, int]]:
         """Return the line and offset of each of a file's `lock` calls on an etcd client."""
@@ -128,7 +127,8 @@ class PythonClients:
             if node.func.attr == "lock" and self._is_client(file, node.func.value, (), _MAX_STEPS)
         }
 
-    def _parse_file(self, path: Path) -> _File | None:
+    @cached_method
+    def _parse(self, path: Path) -> _File | None:
         if (source := self._sources.get(path)) is None:
             return None
         try:
@@ -137,7 +137,8 @@ class PythonClients:
             self.errors[source.path] = error
             return None
 
-    def _check_client(self, file: _File, value: _Value, rest: tuple[str, ...], steps: int) -> bool:
+    @cached_method
+    def _is_client(self, file: _File, value: _Value, rest: tuple[str, ...], steps: int) -> bool:
         """
         Return whether a value leads to an etcd client.
 

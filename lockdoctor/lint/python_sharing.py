@@ -4,9 +4,10 @@ import ast
 import enum
 from collections import defaultdict
 from dataclasses import dataclass, field
-from functools import cache, cached_property
+from functools import cached_property
 
 from lockdoctor.lint.lock_names.python_names import Variables
+from lockdoctor.lint.lookups import cached_method, group_by
 
 _Helper = ast.FunctionDef | ast.AsyncFunctionDef
 _SCOPES = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda, ast.ClassDef, ast.Module)
@@ -40,22 +41,14 @@ class PythonFile:
     _visited: set[tuple[ast.arg, bool]] = field(default_factory=set)
     """The parameters that the current use has reached, and whether in the background."""
 
-    def __post_init__(self) -> None:
-        """Cache the walks of a whole target or block, which each use inside it would repeat."""
-        self._keeps_lease = cache(self._check_target)
-        self._list_released = cache(_list_released)
-
     @cached_property
     def parents(self) -> dict[ast.AST, ast.AST]:
         return {child: node for node in ast.walk(self.tree) for child in ast.iter_child_nodes(node)}
 
     @cached_property
     def _helpers(self) -> dict[str, list[_Helper]]:
-        helpers = defaultdict(list)
-        for node in ast.walk(self.tree):
-            if isinstance(node, _Helper):
-                helpers[node.name].append(node)
-        return helpers
+        helpers = (node for node in ast.walk(self.tree) if isinstance(node, _Helper))
+        return group_by(helpers, lambda helper: helper.name)
 
     def classify_use(self, use: ast.Name, owner: ast.AST) -> Sharing:
         """Classify one use of a lock's variable in `owner`, the function that acquires the lock."""
@@ -108,9 +101,19 @@ class PythonFile:
         is_released = ast.unparse(lease.value) in self._list_released(self.parents[statement])
         return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
 
-    def _check_target(self, target: ast.expr) -> bool:
+    # Each use inside a target or a block would repeat the walk of it.
+    @cached_method
+    def _keeps_lease(self, target: ast.expr) -> bool:
         """Return whether assigning a lease to a target may let another method revoke it."""
         return _unpacks_into_fields(target) or ast.unparse(target) in self._revoked_fields
+
+    @cached_method
+    def _list_released(self, block: ast.AST) -> set[str]:
+        """Return the expressions whose `release` is called in a statement's body."""
+        nodes = (node for statement in getattr(block, "body", []) for node in ast.walk(statement))
+        called = (node.func for node in nodes if isinstance(node, ast.Call))
+        methods = (method for method in called if isinstance(method, ast.Attribute))
+        return {ast.unparse(method.value) for method in methods if method.attr == "release"}
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""
@@ -161,9 +164,9 @@ class PythonFile:
         """Return the functions that an expression can name; none if it may name another."""
         match called:
             case ast.Name(name) if name not in self.variables.values:
-                return self._helpers[name]
+                return self._helpers.get(name, [])
             case ast.Attribute(ast.Name("self" | "cls"), name):
-                return self._helpers[name]
+                return self._helpers.get(name, [])
         return []
 
     def _find_scope(self, node: ast.AST) -> ast.AST:
@@ -178,14 +181,6 @@ class PythonFile:
 
 def _names_revoke(node: ast.AST) -> bool:
     return isinstance(node, ast.Attribute) and node.attr in _REVOKES
-
-
-def _list_released(block: ast.AST) -> set[str]:
-    """Return the expressions whose `release` is called in a statement's body."""
-    nodes = (node for statement in getattr(block, "body", []) for node in ast.walk(statement))
-    called = (node.func for node in nodes if isinstance(node, ast.Call))
-    methods = (method for method in called if isinstance(method, ast.Attribute))
-    return {ast.unparse(method.value) for method in methods if method.attr == "release"}
 
 
 def _unpacks_into_fields(target: ast.expr) -> bool:

@@ -8,7 +8,6 @@ a function that the list lacks, so finding no goroutine proves nothing.
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cache
 from heapq import nsmallest
 from itertools import product
 from typing import NamedTuple
@@ -28,6 +27,7 @@ from lockdoctor.core.report.code_list import (
     StackBasis,
 )
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.lint.lookups import cached_method, group_by
 from lockdoctor.source.by_lint.locate import Program
 from lockdoctor.source.by_lint.owners import Owners
 from lockdoctor.source.by_lint.session_map import Acquisition
@@ -113,9 +113,7 @@ class _Locator:
         self, program: Program, acquisitions: Iterable[Acquisition], lists: Iterable[CodeList]
     ) -> None:
         self._program = program
-        self._acquisitions: dict[str, list[Acquisition]] = defaultdict(list)
-        for acquisition in acquisitions:
-            self._acquisitions[acquisition.file].append(acquisition)
+        self._acquisitions = group_by(acquisitions, lambda acquisition: acquisition.file)
         places = [place for listed in lists for place in listed.places]
         self._helpers = {place for place in places if place.is_helper}
         self._lock_calls = {
@@ -124,12 +122,10 @@ class _Locator:
         self._held_lines: dict[str, set[range]] = defaultdict(set)
         for place in places:
             self._held_lines[place.file].add(place.held_lines)
-        # Most goroutines of a large process have one of a few stacks.
-        self.locate = cache(self._locate)
-        self._is_acquiring = cache(self._has_yet_to_acquire)
-        self._list_spans = cache(self._find_spans)
 
-    def _locate(self, stack: tuple[Frame, ...], started_at: Frame | None) -> _Position:
+    # Most goroutines of a large process have one of a few stacks.
+    @cached_method
+    def locate(self, stack: tuple[Frame, ...], started_at: Frame | None) -> _Position:
         frames = tuple(self._program.list_own_frames(stack))
         spans: dict[_Span, bool] = {}
         # lint does not know a library's lock calls, but a goroutine in one has no further frame.
@@ -143,7 +139,8 @@ class _Locator:
             spans = dict.fromkeys(self._list_spans(starter), True) | spans
         return _Position(frames[:MAX_STACK_FRAMES], spans)
 
-    def _find_spans(self, frame: CodePlace) -> list[_Span]:
+    @cached_method
+    def _list_spans(self, frame: CodePlace) -> list[_Span]:
         return [
             (frame.file, lines) for lines in self._held_lines[frame.file] if frame.line in lines
         ]
@@ -152,7 +149,8 @@ class _Locator:
         is_in_helper = any(helper.is_in_function_of(frame) for helper in self._helpers)
         return is_in_helper or (frame.file, frame.line) in self._lock_calls
 
-    def _has_yet_to_acquire(self, frame: CodePlace) -> bool:
+    @cached_method
+    def _is_acquiring(self, frame: CodePlace) -> bool:
         is_closure = "." in frame.function
         return any(
             frame.line in acquisition.lines and is_closure == acquisition.is_closure
@@ -198,11 +196,9 @@ class _StackIndex:
                 locker = goroutine.parent_number if is_started else key
                 creator_id = locker if locker in last.creators else None
                 self._goroutines[span, creator_id][key] = frames
-        self.find = cache(self._find)
-        # Thousands of locks, each with a creator of its own, can share those without one.
-        self._group = cache(self._group_by_frames)
 
-    def _find(
+    @cached_method
+    def find(
         self, spans: frozenset[_Span], creator_id: int | None
     ) -> tuple[tuple[ListedStack, ...], int]:
         """Return the stacks to show, the shortest wait first, and how many more there are."""
@@ -217,9 +213,9 @@ class _StackIndex:
         )
         return shown, len(groups) - len(shown)
 
-    def _group_by_frames(
-        self, spans: frozenset[_Span], creator_id: int | None
-    ) -> dict[_Frames, _Group]:
+    # Thousands of locks, each with a creator of its own, can share those without one.
+    @cached_method
+    def _group(self, spans: frozenset[_Span], creator_id: int | None) -> dict[_Frames, _Group]:
         found: dict[int, _Frames] = {}
         for span in spans:
             found |= self._goroutines.get((span, creator_id), {})

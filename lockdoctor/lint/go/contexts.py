@@ -13,7 +13,6 @@ from lockdoctor.lint.go.releases import ReleaseEffect, find_call_ending
 from lockdoctor.lint.go.scopes import (
     Function,
     find_assigned_value,
-    find_declaration,
     find_defining_call,
 )
 from lockdoctor.lint.go.syntax import (
@@ -98,7 +97,7 @@ def trace_context(module: Module, value: Node | None, function: Function) -> Ite
             yield Origin(function, value)
             value = _argument(value, 0)  # by convention, a context comes first
             continue
-        declared = find_declaration(value, file) if value.type == "identifier" else None
+        declared = file.find_declaration(value) if value.type == "identifier" else None
         if declared is None:
             return
         value = _find_last_value(declared, value, function)
@@ -122,7 +121,7 @@ def _find_last_value(declared: Node, use: Node, function: Function) -> Node | No
         if (
             value is not None
             and not is_within(use, value)
-            and find_declaration(name, file) == declared
+            and file.find_declaration(name) == declared
         ):
             return value
     return None
@@ -219,7 +218,7 @@ def find_done_wait(context: Node, call: Node, function: Function) -> Node | None
         if step is None or waited is None or not node_text(done.parent).startswith("<-"):
             continue
         # A goroutine may do the waiting, and a literal may declare a new context of the same name.
-        is_same = find_declaration(waited, file) == find_declaration(context, file)
+        is_same = file.find_declaration(waited) == file.find_declaration(context)
         if function.enclosing_literals(done) or not is_same:
             continue
         # A deferred release is registered before the wait, but runs after it.

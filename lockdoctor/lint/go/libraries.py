@@ -4,7 +4,7 @@ import re
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.scopes import GoFile, find_declaration
+from lockdoctor.lint.go.scopes import GoFile
 from lockdoctor.lint.go.syntax import called_name, get_field, list_arguments, node_text
 
 _INERT_FUNCTION = re.compile(
@@ -22,7 +22,7 @@ def qualify_call(call: Node, file: GoFile) -> str:
     """Return the function that a call invokes, as in `net/http.Error`; empty for a method."""
     called = get_field(call, "function")
     root = get_field(called, "operand") or called
-    if root is None or root.type != "identifier" or find_declaration(root, file) is not None:
+    if root is None or root.type != "identifier" or file.find_declaration(root) is not None:
         return ""
     if root == called:
         return node_text(called)

@@ -24,6 +24,7 @@ from lockdoctor.lint.go.states import Fate
 from lockdoctor.lint.go.syntax import get_called, get_field, list_arguments, node_text
 from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
 from lockdoctor.lint.go.uses import Handle, split_access_path
+from lockdoctor.lint.lookups import group_by
 
 _MAX_LAYERS = 7
 """How many helpers can wrap one another."""
@@ -54,10 +55,8 @@ class ModuleLocks:
 
     @cached_property
     def _by_function(self) -> dict[Function, list[CriticalSection]]:
-        by_function: dict[Function, list[CriticalSection]] = {}
-        for hold in sorted(self.holds, key=lambda hold: hold.call.start_byte):
-            by_function.setdefault(hold.function, []).append(hold)
-        return by_function
+        holds = sorted(self.holds, key=lambda hold: hold.call.start_byte)
+        return group_by(holds, lambda hold: hold.function)
 
 
 def find_module_locks(module: Module) -> ModuleLocks:

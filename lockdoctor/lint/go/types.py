@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.scopes import Function, GoFile, find_declaration
+from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import (
     get_called,
     get_field,
@@ -15,6 +15,7 @@ from lockdoctor.lint.go.syntax import (
     list_children,
     node_text,
 )
+from lockdoctor.lint.lookups import cached_method
 
 _MAX_NESTING = 12
 """How many variables, fields or embedded types are followed to find one type."""
@@ -97,7 +98,6 @@ class TypeResolver:
     module: Imports
     _types: dict[tuple[GoFile, int, int], GoType | None] = field(default_factory=dict)
     _members: dict[tuple[GoType, str], Member | None] = field(default_factory=dict)
-    _fits: dict[tuple[GoType, GoType], bool] = field(default_factory=dict)
     _depth: int = 0
 
     def resolve(self, file: GoFile, node: Node | None) -> GoType | None:
@@ -163,7 +163,7 @@ class TypeResolver:
         return self.resolve(container.file, element)
 
     def _variable_type(self, variable: Node, file: GoFile) -> GoType | None:
-        name = find_declaration(variable, file)
+        name = file.find_declaration(variable)
         if name is not None:
             return self._declared_type(file, name)
         found = self.module.package_of(file).find_variable(node_text(variable))
@@ -210,7 +210,7 @@ class TypeResolver:
             node is not None
             and node.type == "identifier"
             and self.module.import_path(file, node_text(node)) is not None
-            and find_declaration(node, file) is None
+            and file.find_declaration(node) is None
         )
 
     def find_signature(self, call: Node, file: GoFile) -> tuple[GoFile, Node] | None:
@@ -221,7 +221,7 @@ class TypeResolver:
         named = get_called(call)
         operand, name = get_field(named, "operand"), node_text(get_field(named, "field"))
         package = None
-        if named and named.type == "identifier" and find_declaration(named, file) is None:
+        if named and named.type == "identifier" and file.find_declaration(named) is None:
             package, name = self.module.package_of(file), node_text(named)
         elif self.is_package_name(operand, file):
             package = self.module.import_package(file, node_text(operand))
@@ -291,15 +291,14 @@ class TypeResolver:
             elif depth < _MAX_NESTING and (inner := self.resolve(interface.file, declaration)):
                 yield from self.interface_methods(inner, depth + 1)
 
+    @cached_method
     def implements(self, concrete: GoType, interface: GoType) -> bool:
         """Return whether a type has an interface's methods, by name and the number of values."""
-        if (concrete, interface) not in self._fits:
-            self._fits[concrete, interface] = all(
-                found is not None and (found.node is None or _arity(found.node) == _arity(wanted))
-                for wanted in self.interface_methods(interface)
-                for found in [self.find_member(concrete, node_text(get_field(wanted, "name")))]
-            )
-        return self._fits[concrete, interface]
+        return all(
+            found is not None and (found.node is None or _arity(found.node) == _arity(wanted))
+            for wanted in self.interface_methods(interface)
+            for found in [self.find_member(concrete, node_text(get_field(wanted, "name")))]
+        )
 
 
 def list_types(declarations: Node | None) -> list[Node | None]:

@@ -42,6 +42,7 @@ from lockdoctor.lint.lock_names.name_writes import (
     find_struct_literals,
     list_structs,
 )
+from lockdoctor.lint.lookups import cached_method
 
 MAX_DEPTH = 40
 MAX_STEPS = 2_000
@@ -103,8 +104,6 @@ class NameFlow:
         self._list_structs = cache(list_structs)
         self._find_global_writes = cache(find_package_writes)
         self._find_literals = cache(find_struct_literals)
-        self._find_field_writes = cache(self._search_field_writes)
-        self._find_callers = cache(self._search_callers)
         self._find_callees = cache(self.module.find_callees)
 
     def find_names(self, calls: Sequence[tuple[Function, Node]]) -> Names:
@@ -274,7 +273,8 @@ class NameFlow:
         if not calls:
             yield ANY_NAME
 
-    def _search_callers(self, function: Function) -> list[tuple[GoFile, Node]]:
+    @cached_method
+    def _find_callers(self, function: Function) -> list[tuple[GoFile, Node]]:
         calls = self.module.find_callers(function)
         return [(caller.file, call) for caller, call in calls if not caller.file.is_test]
 
@@ -356,7 +356,8 @@ class NameFlow:
                 return self._evaluate(value, owner.scope)
         return []
 
-    def _search_field_writes(self, package: Package, type_name: str, name: str) -> list[Write]:
+    @cached_method
+    def _find_field_writes(self, package: Package, type_name: str, name: str) -> list[Write]:
         """Return the assignments to a field, except to another type's field of the same name."""
         structs, writes = self._list_structs(package), []
         for write in find_field_writes(package, name):

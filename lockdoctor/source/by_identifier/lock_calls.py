@@ -2,9 +2,9 @@
 
 import re
 from collections.abc import Iterable
-from functools import cache
 from typing import NamedTuple
 
+from lockdoctor.lint.lookups import cached_method
 from lockdoctor.source.by_identifier.functions import Call, Function
 from lockdoctor.source.by_identifier.project import Project
 from lockdoctor.source.by_identifier.syntax import Code
@@ -58,8 +58,6 @@ class LockCalls:
 
     def __init__(self, project: Project) -> None:
         self._project = project
-        self._enter = cache(self._read_function)
-        self._builds_name = cache(self._returns_text)
 
     def find(self, use: Use, budget: _Budget = _WHOLE_BUDGET) -> tuple[Call, Chain] | None:
         """Return the first call that acquires a lock with a value, and the chain behind it."""
@@ -86,7 +84,8 @@ class LockCalls:
     def _is_text(self, call: Call) -> bool:
         return says_text(call.name) or self._builds_name(call)
 
-    def _returns_text(self, call: Call) -> bool:
+    @cached_method
+    def _builds_name(self, call: Call) -> bool:
         """Return whether a call only builds a string from its arguments, even if it is `lock`."""
         if call.creates_object or not call.arguments:
             return False
@@ -119,7 +118,8 @@ class LockCalls:
                 break
         return choose_chain(chains)
 
-    def _read_function(self, function: Function, parameter: str, budget: _Budget) -> Chain:
+    @cached_method
+    def _enter(self, function: Function, parameter: str, budget: _Budget) -> Chain:
         """Return the chain that begins with a function; empty if it does not lock a parameter."""
         uses = follow_variables(function, [parameter], self.keeps_name)
         found = list(filter(None, (self.find(use, budget) for use in uses)))

@@ -4,9 +4,10 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
-from functools import cache, lru_cache
+from functools import lru_cache
 from itertools import islice, takewhile
 
+from lockdoctor.lint.lookups import cached_method, group_by
 from lockdoctor.source.by_identifier.functions import (
     CACHE_SIZE,
     Call,
@@ -64,26 +65,14 @@ class Project:
         """
         self._files = list(files)
         self._by_literal: dict[bytes, list[File]] = defaultdict(list)
-        self._by_module: dict[bytes, list[File]] = defaultdict(list)
+        self._by_module = group_by(self._files, lambda file: os.fsencode(file.module))
         for file in self._files:
-            self._by_module[os.fsencode(file.module)].append(file)
             if len(words) > _MAX_FILTER_WORDS or any(word in file.content for word in words):
                 for literal in set(LITERAL.findall(file.content)):
                     if _may_be_name(literal) and find_first_word(literal) in words:
                         self._by_literal[literal].append(file)
-        self._by_first_word: dict[bytes, list[bytes]] = defaultdict(list)
-        for literal in self._by_literal:
-            self._by_first_word[find_first_word(literal)].append(literal)
+        self._by_first_word = group_by(self._by_literal, find_first_word)
         self._lock_files = list(filter(_is_about_locks, self._files))
-        # Thousands of locks can have the same few strings and functions.
-        self.find_strings = cache(self._find_strings)
-        self.find_members = cache(self._find_members)
-        self.find_uses = cache(self._find_uses)
-        self.find_definitions = cache(self._find_definitions)
-        self._list_mentioning = cache(self._search_files)
-        self._list_defining = cache(self._search_headers)
-        self._list_imported = cache(self._search_imports)
-        self._list_functions = cache(self._search_functions)
 
     def list_literals(self, name: Name) -> dict[bytes, Part]:
         """Return the literals that spell a part of a name, each with that part."""
@@ -98,18 +87,22 @@ class Project:
     def is_common(self, literal: bytes) -> bool:
         return len(self._by_literal[literal]) > _MAX_RARE_FILES
 
-    def _find_strings(self, literal: bytes) -> list[Code]:
+    # Thousands of locks can have the same few strings and functions.
+    @cached_method
+    def find_strings(self, literal: bytes) -> list[Code]:
         """Return the places where a literal is one, and is not quoted in a comment."""
         places = _select_places(self._by_literal[literal], literal)
         nodes = (file.find_node(offset, offset + len(literal)) for file, offset in places)
         return list(filter(None, map(Code.find_string, nodes)))
 
-    def _find_members(self, word: str) -> list[Code]:
+    @cached_method
+    def find_members(self, word: str) -> list[Code]:
         """Return each `Kind.Word`, in which the word may be an enum's member."""
         uses = _find_identifiers(self._list_mentioning(word), word)
         return [use for use in uses if use.qualifier and not use.find_binding()]
 
-    def _find_uses(self, definition: Code) -> list[Code]:
+    @cached_method
+    def find_uses(self, definition: Code) -> list[Code]:
         """Return the identifiers that may refer to a constant, a field or a function."""
         word, home, owner = definition.text, definition.file, definition.find_owner()
         files = self._list_mentioning(word)
@@ -143,7 +136,8 @@ class Project:
         calls = (Call.of(use) for first in firsts for use in self.find_uses(first))
         return [call for call in calls if call and call.creates_object]
 
-    def _find_definitions(self, call: Call) -> list[Function]:
+    @cached_method
+    def find_definitions(self, call: Call) -> list[Function]:
         """Return the functions that a call may run, likeliest first. A type has all its methods."""
         caller, name = find_function(call.code), call.name
         found = self._list_functions(caller.file, name)
@@ -171,7 +165,8 @@ class Project:
         }
         return [function for function in likeness if likeness[function] == max(likeness.values())]
 
-    def _search_functions(self, caller: File, name: str) -> list[Function]:
+    @cached_method
+    def _list_functions(self, caller: File, name: str) -> list[Function]:
         """Return the functions of a name that a file can call, and the methods of such a type."""
         imported = self._list_imported(caller)
         files = _sort_by_distance((file for file in imported if _may_define(file, name)), caller)
@@ -182,19 +177,22 @@ class Project:
         uses = (use for file in files[:FEW_FILES] for use in file.root.find_word(name))
         return [function for use in uses for function in _list_named_by(use)]
 
-    def _search_headers(self, name: str) -> set[File]:
+    @cached_method
+    def _list_defining(self, name: str) -> set[File]:
         """Return the files that may define a name. `get` only matters in those about locks."""
         files = self._list_mentioning(name) if says_acquire(name) else self._lock_files
         return {file for file in files if _may_define(file, name)}
 
-    def _search_imports(self, file: File) -> set[File]:
+    @cached_method
+    def _list_imported(self, file: File) -> set[File]:
         """Return a file and the modules that it names."""
         words = self._by_module.keys() & _MODULE_NAME.findall(file.lowercase)
         if file.grammar.imports_directories:
             words.add(os.fsencode(file.module))
-        return {file}.union(*(self._by_module[word] for word in words))
+        return {file}.union(*(self._by_module.get(word, ()) for word in words))
 
-    def _search_files(self, word: str) -> list[File]:
+    @cached_method
+    def _list_mentioning(self, word: str) -> list[File]:
         text = word.encode()
         return [
             file for file in self._files if text in file.content and _has_word(file.content, text)

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from lockdoctor.core.report.code_list import IdentifierPlaces
+from lockdoctor.lint.lookups import cached_method
 from lockdoctor.source.by_identifier.acquirers import Acquirer, AcquirerFinder
 from lockdoctor.source.by_identifier.functions import find_function
 from lockdoctor.source.by_identifier.languages import find_grammar
@@ -69,8 +70,6 @@ class IdentifierSearch:
         self._skipped_files: set[str] = set()
         self._results: dict[Hashable, IdentifierPlaces] = {}
         self._read = cache(_read_file)
-        self._load = cache(self._load_language)
-        self._find_helper = cache(self._find_general_helper)
 
     def list_places(self, wanted: WantedName) -> IdentifierPlaces:
         """Return the places for a lock's name, in the language of its holder if that is known."""
@@ -116,7 +115,8 @@ class IdentifierSearch:
             return list_places(acquirers, name)  # its callers would only pass it an ID
         return list_users(users, helper, reached_bytes)
 
-    def _find_general_helper(self, holder: Holder) -> Chain:
+    @cached_method
+    def _find_helper(self, holder: Holder) -> Chain:
         """Return the function that most likely acquires all locks, for a name without a string."""
         finders = self._list_finders(holder)
         return choose_chain(chain for finder in finders for chain in finder.find_general_helpers())
@@ -143,7 +143,8 @@ class IdentifierSearch:
                 by_language[grammar.language].append(path)
         return by_language
 
-    def _load_language(self, language: str, foreign_packages: frozenset[str]) -> AcquirerFinder:
+    @cached_method
+    def _load(self, language: str, foreign_packages: frozenset[str]) -> AcquirerFinder:
         program = Holder(foreign_packages=foreign_packages)
         paths = list(filter(program.may_contain, self._paths[language]))
         kept = self._select_within_memory({path: measure_file(path) for path in paths})

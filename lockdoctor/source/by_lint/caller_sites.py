@@ -18,6 +18,7 @@ from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
 from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME
 from lockdoctor.lint.lock_names.name_text import Names, limit_names
+from lockdoctor.lint.lookups import group_by
 from lockdoctor.source.by_lint.go_releases import describe_release
 from lockdoctor.source.by_lint.session_map import Acquisition, CallerSite, LockLeak
 
@@ -171,10 +172,7 @@ class LockCallers:
 
     @cached_property
     def _sites_by_helper(self) -> dict[Function, list[CriticalSection]]:
-        by_helper: dict[Function, list[CriticalSection]] = {}
-        for site in self.sites:
-            by_helper.setdefault(site.function.outermost, []).append(site)
-        return by_helper
+        return group_by(self.sites, lambda site: site.function.outermost)
 
     @cached_property
     def _findings(self) -> dict[tuple[Place, LintRule], Violation]:

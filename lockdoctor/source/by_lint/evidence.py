@@ -38,6 +38,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.lint.findings import Violation
 from lockdoctor.lint.lock_names.name_patterns import constant
+from lockdoctor.lint.lookups import group_by
 from lockdoctor.processes.local.script_name import language_of_program
 from lockdoctor.source.by_lint.call_list import (
     list_lock_code,
@@ -188,10 +189,8 @@ def _rank_calls(answers: Iterable[CodeAnswer | None]) -> list[LeakingCode]:
 
     Calls that were only guessed are returned only if no stack trace points to any call.
     """
-    by_call: dict[tuple[str, int], list[LeakingCode]] = defaultdict(list)
-    for answer in answers:
-        if isinstance(answer, LeakingCode):
-            by_call[answer.file, answer.line].append(answer)
+    leaks = (answer for answer in answers if isinstance(answer, LeakingCode))
+    by_call = group_by(leaks, lambda code: (code.file, code.line))
     calls = [
         replace(
             max(same, key=lambda code: (code.sessions, code.creator is CreatorState.RETURNED)),

@@ -3,15 +3,16 @@
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path, PurePosixPath
-from posixpath import dirname
+from posixpath import basename, dirname
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodePlace
 from lockdoctor.core.evidence.go_names import DEPENDENCY, simplify_name, strip_qualifiers
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.lint.findings import Violation
+from lockdoctor.lint.lookups import cached_method, group_by
 from lockdoctor.source.by_lint.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
 _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
@@ -40,8 +41,6 @@ class Program:
     go_paths: Sequence[str] = ()
     foreign_packages: frozenset[str] = frozenset()
     """The directories that only the source's other programs import."""
-    _sites_by_frame: dict[Frame, list[SessionSite]] = field(default_factory=dict)
-    _own_frames: dict[Frame, CodePlace | None] = field(default_factory=dict)
 
     def find_open_sites(
         self, stack: Iterable[Frame], *, at_call: bool = False
@@ -87,13 +86,9 @@ class Program:
         """Return the calls on a stack that are in this source, and not in a dependency."""
         return list(filter(None, map(self.find_own_frame, stack)))
 
+    @cached_method
     def find_own_frame(self, frame: Frame) -> CodePlace | None:
         """Return a call's place, named as `handle` or `handle.func1`; None outside this source."""
-        if frame not in self._own_frames:
-            self._own_frames[frame] = self._place_frame(frame)
-        return self._own_frames[frame]
-
-    def _place_frame(self, frame: Frame) -> CodePlace | None:
         name, place = strip_qualifiers(frame.function), self.locate(frame)
         if place.file in self.files:
             # The closure of an inlined function has its callers first: `main.serve.func1`.
@@ -109,26 +104,22 @@ class Program:
 
     @cached_property
     def _paths_by_name(self) -> Mapping[str, list[str]]:
-        by_name = defaultdict(list)
-        for path in dict.fromkeys([*self.files, *self.go_paths]):
-            by_name[path.rpartition("/")[2]].append(path)
-        return by_name
+        return group_by(dict.fromkeys([*self.files, *self.go_paths]), basename)
 
+    @cached_method
     def _find_sites_in_function(self, frame: Frame) -> list[SessionSite]:
-        if frame not in self._sites_by_frame:
-            names, is_closure = _split_name(frame.function), _is_closure(frame)
-            sites = [
-                site
-                for site in self.sites
-                if site.function in names and site.is_closure == is_closure
-                if Path(site.place.file).name == frame.file
-            ]
-            nearest = _select_nearest({dirname(site.place.file) for site in sites}, frame)
-            self._sites_by_frame[frame] = sorted(
-                (site for site in sites if dirname(site.place.file) in nearest),
-                key=lambda site: -site.place.line,
-            )
-        return self._sites_by_frame[frame]
+        names, is_closure = _split_name(frame.function), _is_closure(frame)
+        sites = [
+            site
+            for site in self.sites
+            if site.function in names and site.is_closure == is_closure
+            if Path(site.place.file).name == frame.file
+        ]
+        nearest = _select_nearest({dirname(site.place.file) for site in sites}, frame)
+        return sorted(
+            (site for site in sites if dirname(site.place.file) in nearest),
+            key=lambda site: -site.place.line,
+        )
 
 
 def match_executable(source: SessionMap, functions: Iterable[Frame]) -> Program | CodeDoubt:
@@ -166,9 +157,7 @@ def find_foreign_packages(source: SessionMap, functions: Iterable[Frame]) -> fro
 
     Lines move between revisions, but most functions keep their names and files.
     """
-    paths_by_name = defaultdict(list)
-    for path in source.go_paths:
-        paths_by_name[path.rpartition("/")[2]].append(path)
+    paths_by_name = group_by(source.go_paths, basename)
     own = set[str]()
     for package in _group_by_package(frame for frame in functions if not _is_closure(frame)):
         shared = Counter(
@@ -266,9 +255,7 @@ def _compare_package(
     is_main: bool,
 ) -> dict[str, bool]:
     """Return, for each directory with a file of the same name, whether all its frames agree."""
-    by_file: dict[str, list[Frame]] = defaultdict(list)
-    for frame in frames:
-        by_file[frame.file].append(frame)
+    by_file = group_by(frames, lambda frame: frame.file)
     results: dict[str, bool] = {}
     for path, file in source.files.items():
         if file.is_main == is_main and (in_file := by_file.get(path.rpartition("/")[2])):

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from lockdoctor.core.evidence.code import CodeDoubt
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.report import Report
+from lockdoctor.lint.lookups import cached_method
 from lockdoctor.processes.local.procfs import read_go_functions
 from lockdoctor.processes.session_states import SessionStates
 from lockdoctor.source.by_lint.locate import (
@@ -37,7 +38,6 @@ class Owners:
             process for process in processes if not (process.is_proxy or process.is_etcdctl)
         ]
         self.session_states = SessionStates(processes)
-        self._programs: dict[Owner, Program | CodeDoubt] = {}
         self._foreign: dict[Owner, frozenset[str]] = {}
         self._functions: dict[Owner, Callable[[str, str], bool]] = {}
 
@@ -58,11 +58,19 @@ class Owners:
         dumps = self.dumps.items()
         return tuple(name for name, dump in dumps if lease in dump.counts.argument_values)
 
+    @cached_method
     def match_program(self, owner: Owner) -> Program | CodeDoubt:
         """Return the part of the source that a process runs, or why that is unknown."""
-        if owner not in self._programs:
-            self._programs[owner] = self._compare(owner)
-        return self._programs[owner]
+        # An executable allows a stricter comparison than a dump.
+        if owner.pid is not None and (functions := read_go_functions(owner.pid)):
+            self._functions[owner] = index_functions(self.source, functions)
+            program = match_executable(self.source, functions)
+            if program is CodeDoubt.OTHER_SOURCE:
+                self._foreign[owner] = find_foreign_packages(self.source, functions)
+            return program
+        if owner.dump is not None:
+            return match_stacks(self.source, self.dumps[owner.dump].counts.waiting_frames)
+        return CodeDoubt.NOT_COMPARED
 
     def list_foreign_packages(self, lease: LeaseId) -> frozenset[str]:
         """Return the source's Go directories that a lease's process is known not to contain."""
@@ -80,15 +88,3 @@ class Owners:
             return False
         has_function = self._functions.get(owner)
         return not (function and has_function) or has_function(path, function)
-
-    def _compare(self, owner: Owner) -> Program | CodeDoubt:
-        # An executable allows a stricter comparison than a dump.
-        if owner.pid is not None and (functions := read_go_functions(owner.pid)):
-            self._functions[owner] = index_functions(self.source, functions)
-            program = match_executable(self.source, functions)
-            if program is CodeDoubt.OTHER_SOURCE:
-                self._foreign[owner] = find_foreign_packages(self.source, functions)
-            return program
-        if owner.dump is not None:
-            return match_stacks(self.source, self.dumps[owner.dump].counts.waiting_frames)
-        return CodeDoubt.NOT_COMPARED

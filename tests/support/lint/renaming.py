@@ -2,7 +2,7 @@
 
 import re
 
-from lockdoctor.lint.go.scopes import GoFile, find_declaration
+from lockdoctor.lint.go.scopes import GoFile
 from lockdoctor.lint.go.syntax import get_field, list_children
 
 MISLEADING_NAMES = [
@@ -57,4 +57,4 @@ def _is_variable(node, file):
     is_field_name = get_field(node.parent.parent, "key") == node.parent
     if node.type != "identifier" or node.text == b"_" or is_field_name:
         return False
-    return find_declaration(node, file) is not None
+    return file.find_declaration(node) is not None
