@@ -4,6 +4,7 @@ import enum
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
 
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from lockdoctor.core.evidence.cluster_changes import ClusterChange
@@ -25,7 +26,7 @@ from lockdoctor.output.json.values import (
 
 def write_runs(runs: Sequence[StoredRun], out: TextIO) -> None:
     """Write the runs as JSON, one run per line."""
-    write_list("runs", (_json_record(asdict(run)) for run in runs), out)
+    write_list("runs", map(_json_record, runs), out)
 
 
 def write_changes(by_cluster: Mapping[int, Sequence[ClusterChange]], out: TextIO) -> None:
@@ -37,23 +38,13 @@ def write_changes(by_cluster: Mapping[int, Sequence[ClusterChange]], out: TextIO
 
 
 def write_stored(name: bytes, stored: Stored, out: TextIO) -> None:
-    document = text_and_base64("name", name)
-    for part, records in asdict(stored).items():
-        document[part] = [_json_record(asdict(record)) for record in records]
-    write_versioned(document, out)
+    write_versioned(text_and_base64("name", name) | _json_record(stored), out)
 
 
 def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
     """Write the clusters as JSON, with the locks and leaking code that several have in common."""
     document = {
-        "clusters": [
-            _json_record(asdict(cluster))
-            | {
-                "findings": [_json_record(asdict(finding)) for finding in cluster.findings],
-                "openers": [_json_record(asdict(creator)) for creator in cluster.openers],
-            }
-            for cluster in clusters
-        ],
+        "clusters": list(map(_json_record, clusters)),
         "shared_locks": [
             {
                 **text_and_base64("lock", lock),
@@ -80,11 +71,9 @@ def write_json_lines(records: Iterable[Mapping[str, Any]], out: TextIO) -> None:
     out.writelines(f"{dump_json(_json_record(record))}\n" for record in records)
 
 
-def _json_record(fields: Mapping[str, Any]) -> dict[str, Any]:
-    record: dict[str, Any] = {}
-    for field, value in fields.items():
-        record |= _json_fields(field, value)
-    return record
+def _json_record(record: Struct | Mapping[str, Any]) -> dict[str, Any]:
+    fields = asdict(record) if isinstance(record, Struct) else record
+    return {**_json_fields(field, value) for field, value in fields.items()}
 
 
 def _json_fields(name: str, value: Any) -> dict[str, Any]:
@@ -115,4 +104,6 @@ def _json_fields_by_type(name: str, value: Any) -> dict[str, Any]:
         return {name: safe(value)}
     if isinstance(value, float) and name.endswith("_at"):
         return {name: timestamp_json(value)}
+    if isinstance(value, tuple) and value and isinstance(value[0], Struct):
+        return {name: list(map(_json_record, value))}
     return {name: value}
