@@ -66,14 +66,14 @@ Source: release() in python-etcd3's locks.py, and in etcd3gw's lock.py.
 """
 
 
-class GuardRequest(Struct, frozen=True, kw_only=True):
+class GuardRequest(Struct, frozen=True):
     """The prefixes to guard, and how long to sample the leftovers."""
 
     prefixes: tuple[bytes, ...]
     policy: Policy
     window_s: float
     """The upper limit on how long leftovers are sampled."""
-    etcd_directory: Path | None
+    etcd_directory: Path | None = None
     """The files of --start-etcd. No other client uses it, so every new lease is the command's."""
 
 

@@ -37,7 +37,6 @@ from lockdoctor.commands.guard.render import (
     write_junit,
 )
 from lockdoctor.config.clusters import select_cluster
-from lockdoctor.config.file import Config
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.policy import Limits, Policy
@@ -231,12 +230,13 @@ def _prepare_etcd(
     config = load_config(flags)
     if not flags.start_etcd:
         config = select_cluster(config, flags, os.environ)
-        request = _build_request(flags, config, select_prefixes(flags, config.tables))
+        prefixes = select_prefixes(flags, config.tables)
+        request = GuardRequest(prefixes, config.build_policy(Limits()), flags.window_s)
         yield resolve_connection_settings(flags, config, os.environ), request, dict(os.environ)
         return
     if flags.endpoints or flags.cluster or flags.discovery_srv:
         raise ConfigError("--start-etcd cannot be combined with --endpoints or --cluster.")
-    guarded_prefixes = select_prefixes(flags, ()) if flags.selects_keys else (EVERY_KEY,)
+    prefixes = select_prefixes(flags, ()) if flags.selects_keys else (EVERY_KEY,)
     with temporary_etcd() as server:
         # Drop the user's credentials and certificates, which are for another etcd.
         inherited = {
@@ -247,22 +247,13 @@ def _prepare_etcd(
         overrides = {
             "ETCD_ENDPOINTS": server.address,
             "ETCDCTL_ENDPOINTS": server.address,
-            "ETCD_PREFIX": os.fsdecode(guarded_prefixes[0]) or DEFAULT_PREFIX,
+            "ETCD_PREFIX": os.fsdecode(prefixes[0]) or DEFAULT_PREFIX,
         }
         settings = ConnectionSettings(endpoints=(server.endpoint,))
-        request = _build_request(flags, config, guarded_prefixes, server.directory)
+        request = GuardRequest(
+            prefixes, config.build_policy(Limits()), flags.window_s, server.directory
+        )
         yield settings, request, inherited | overrides
-
-
-def _build_request(
-    flags: GuardFlags, config: Config, prefixes: tuple[bytes, ...], directory: Path | None = None
-) -> GuardRequest:
-    return GuardRequest(
-        prefixes=prefixes,
-        policy=config.build_policy(Limits()),
-        window_s=flags.window_s,
-        etcd_directory=directory,
-    )
 
 
 def _run_connected[T](

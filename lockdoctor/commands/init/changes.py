@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TextIO
 
 from msgspec.structs import replace
 
@@ -57,14 +56,8 @@ def print_change(file: ConfigFile, tables: Sequence[Family], comments: Sequence[
     """Print what --write would append, for people to add by hand, and return the outcome."""
     blocks = (format_table(family, file.cluster) for family in tables)
     text = "\n".join((*map(format_prefix, file.added_prefixes), *blocks, *comments))
-
-    def write(out: TextIO) -> None:
-        if buffer := getattr(out, "buffer", None):
-            buffer.write(text.encode())  # TOML is UTF-8 in every locale
-        else:
-            out.write(text)
-
-    write_output("the tables", write)
+    # TOML is UTF-8 in every locale.
+    write_output("the tables", lambda out: out.buffer.write(text.encode()))
     if file.is_special:
         return "Nothing was changed. Add this to your config file."
     if file.is_new:

@@ -25,10 +25,8 @@ Source: MaxLeaseTTL in etcd's server/lease/lessor.go.
 """
 
 
-def _parse_ttl(value: str | int) -> int:
+def _parse_ttl(value: str) -> int:
     """Parse the value of --ttl, rounding up to whole seconds, which is etcd's resolution."""
-    if isinstance(value, int):
-        return value
     seconds = duration(value)
     if not 1 <= seconds <= MAX_TTL_S:
         raise typer.BadParameter(f"{value!r} is not a valid TTL; etcd accepts 1s to 9000000000s")

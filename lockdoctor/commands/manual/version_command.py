@@ -1,8 +1,5 @@
 """The `version` command."""
 
-from collections.abc import Mapping
-from typing import TextIO
-
 from lockdoctor.etcd.versions import tested_line_names
 from lockdoctor.options.formats import FormatFlags, OutputFormat
 from lockdoctor.runtime.exit_status import ExitStatus
@@ -22,23 +19,13 @@ Exit status: 0 success, 2 bad usage.
 
 def version(format_flags: FormatFlags) -> int:
     """Print the versions of lockdoctor, Python and libraries, and the tested etcd."""
-    installed = installed_versions()
+    installed, tested = installed_versions(), tested_line_names()
     if format_flags.format == OutputFormat.JSON:
-        write_output("the version", lambda out: write_version(installed, out))
+        own = {"lockdoctor": installed.pop("lockdoctor"), "python": installed.pop("Python")}
+        document = {**own, "libraries": installed, "etcd_tested": tested}
+        write_output("the version", lambda out: json_values.write_versioned(document, out))
     else:
         lines = "".join(f"{name} {number}\n" for name, number in installed.items())
-        lines += f"tested with etcd {', '.join(tested_line_names())}\n"
+        lines += f"tested with etcd {', '.join(tested)}\n"
         write_output("the version", lambda out: out.write(lines))
     return ExitStatus.NOTHING_FOUND
-
-
-def write_version(versions: Mapping[str, str], out: TextIO) -> None:
-    """Write the versions as JSON. `versions` must list lockdoctor first and Python second."""
-    lockdoctor, python, *libraries = versions.items()
-    document = {
-        "lockdoctor": lockdoctor[1],
-        "python": python[1],
-        "libraries": dict(libraries),
-        "etcd_tested": tested_line_names(),
-    }
-    json_values.write_versioned(document, out)

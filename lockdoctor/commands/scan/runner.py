@@ -33,7 +33,13 @@ def run_scan(flags: ScanFlags) -> ExitStatus:
         check_output_path(flags.html, HTML)  # fail before the scan if the page cannot be written
     run = prepare_interactive_run(flags, ScanMode.SCAN, config, "Scanning")
     result = execute_scan(run, _build_request(run, flags))
-    _render(_note_configured_scope(result.report, run.flags), flags)
+    report = _note_configured_scope(result.report, run.flags)
+    try:
+        with FinishingReport():
+            _print_report(report, flags)
+    finally:  # a closed pipe must not cost the user the HTML page
+        if flags.html:
+            write_html(report, flags.html)
     return scan_exit_status(result.report, by_signal=result.by_signal)
 
 
@@ -75,16 +81,6 @@ def _note_configured_scope(report: Report, flags: ScanFlags) -> Report:
     scope = count(len(report.prefixes), "prefix", "prefixes") if others else brief_name(first)
     note = f"The config limits this scan to {scope}. --all-keys scans the rest."
     return replace(report, notes=(*report.notes, note))
-
-
-def _render(report: Report, flags: ScanFlags) -> None:
-    """Print the report, and write the page of --html."""
-    try:
-        with FinishingReport():
-            _print_report(report, flags)
-    finally:  # a closed pipe must not cost the user the HTML page
-        if flags.html:
-            write_html(report, flags.html)
 
 
 def _digest_options(flags: ScanFlags) -> frozenset[str]:

@@ -66,7 +66,8 @@ def render_frame(ui: UiState, now: float, *, color: bool) -> list[str]:
     # One row is reserved for the bottom line.
     body_rows = rows - len(top) - 1
     if ui.shows_help:
-        body = block(_help_lines(), body_rows)
+        lines = (Text.assemble((f"  {keys:14}", "bold"), action) for keys, action in HELP)
+        body = block(lines, body_rows)
     else:
         command = block(_command_lines(ui.command, columns, body_rows - 3), body_rows - 3)
         # Below the locks goes the command if there is one, otherwise the events. An opened lock
@@ -213,10 +214,6 @@ def _event_lines(ui: UiState, max_rows: int) -> Iterator[Text]:
     for fold in events[2 - max_rows :]:
         line = Text.assemble((clock_time(fold.last.at), "dim"), f"  {fold.text()}")
         yield _truncate(line, ui.size.columns)
-
-
-def _help_lines() -> Iterator[Text]:
-    return (Text.assemble((f"  {keys:14}", "bold"), action) for keys, action in HELP)
 
 
 def _bottom_line(ui: UiState, now: float) -> Text:
