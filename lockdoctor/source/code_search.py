@@ -99,7 +99,7 @@ class CodeSearch(NamedTuple):
     def _build_list(
         self, wanted: WantedLock, name: WantedName, text: CodeMentions | None, parsed: ParsedSource
     ) -> CodeList:
-        followed = parsed.find_places(name)
+        followed = parsed.places.get(name, IdentifierPlaces())
         # A helper that can lock any name says nothing beside lint's calls, or about a plain key.
         is_lock = wanted.lock.kind in CONTENDED_KINDS
         if not followed.reached_bytes and (wanted.listed.places or not is_lock):

@@ -401,10 +401,6 @@ def _list_passing_creators(found: Sequence[Acquirer], uses: Iterable[Use]) -> li
         acquirer
         for acquirer in found
         if not (acquirer.function.parameters and is_wrapper(acquirer.chain))
-    ]
-    methods = [
-        acquirer
-        for acquirer in methods
         if acquirer.function.owner and not acquirer.function.is_constructor
     ]
     creators = []

@@ -13,8 +13,6 @@ from lockdoctor.source.by_identifier.languages import find_grammar, has_parsers
 from lockdoctor.source.tree import Line, RunLimit, SourceTree, WantedName
 lazy from lockdoctor.source.by_identifier.search import follow_names  # an extra
 
-_NO_PLACES = IdentifierPlaces()
-
 
 class ParsedSource(Struct, frozen=True):
     """What the child has found. A name or a line is missing if it failed before that."""
@@ -23,9 +21,6 @@ class ParsedSource(Struct, frozen=True):
     functions: Mapping[Line, str] = {}
     failure: str = ""
     """Why it did not finish, as the rest of a sentence."""
-
-    def find_places(self, name: WantedName) -> IdentifierPlaces:
-        return self.places.get(name, _NO_PLACES)
 
     def name_function(self, match: ListedPlace) -> ListedPlace:
         """Return a text match with the function that it is in."""

@@ -72,7 +72,9 @@ class Project:
                     if _may_be_name(literal) and find_first_word(literal) in words:
                         self._by_literal[literal].append(file)
         self._by_first_word = group_by(self._by_literal, find_first_word)
-        self._lock_files = list(filter(_is_about_locks, self._files))
+        self._lock_files = [
+            file for file in self._files if file.mentions_etcd or _has_lock_path(file)
+        ]
 
     def list_literals(self, name: Name) -> dict[bytes, Part]:
         """Return the literals that spell a part of a name, each with that part."""
@@ -120,10 +122,9 @@ class Project:
 
     def list_etcd_files(self) -> list[File]:
         """Return a few files that may use etcd, first those whose path mentions locks."""
-        files = (file for file in self._lock_files if file.mentions_etcd)
-        return sorted(files, key=lambda file: (not _has_lock_path(file), not file.imports_client))[
-            :FEW_FILES
-        ]
+        files = [file for file in self._lock_files if file.mentions_etcd]
+        files.sort(key=lambda file: (not _has_lock_path(file), not file.imports_client))
+        return files[:FEW_FILES]
 
     def find_callers(self, function: Function) -> list[Call]:
         uses = self.find_uses(function.identifier) if function.identifier else []
@@ -140,14 +141,11 @@ class Project:
     def find_definitions(self, call: Call) -> list[Function]:
         """Return the functions that a call may run, likeliest first. A type has all its methods."""
         caller, name = find_function(call.code), call.name
-        found = self._list_functions(caller.file, name)
         found = [
             function
-            for function in found
+            for function in self._list_functions(caller.file, name)
             if function.name != name or (function != caller and function.accepts(call))
-        ]
-        found = [
-            function for function in found if not _names_other_package(call.receiver, function.file)
+            if not _names_other_package(call.receiver, function.file)
         ]
         siblings = [
             function
@@ -210,10 +208,6 @@ def _sort_by_distance(files: Iterable[File], home: File) -> list[File]:
         return file is not home, -count_shared_directories(file.path, home.path), file.path
 
     return sorted(files, key=rank)
-
-
-def _is_about_locks(file: File) -> bool:
-    return file.mentions_etcd or _has_lock_path(file)
 
 
 def _has_lock_path(file: File) -> bool:
