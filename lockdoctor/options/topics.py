@@ -15,35 +15,31 @@ from lockdoctor.options.sources import PROCESSES_HELP, ProcessFlags
 from lockdoctor.options.typer_adapter import build_click_command
 
 
-def connection(connection: ConnectionFlags) -> int:  # noqa: ARG001  # only for the help
+def connection(connection: ConnectionFlags) -> None:
     """
     List the connection options. Every command that reads etcd accepts them.
 
     They match etcdctl's. Flags and --cluster override environment variables.
     """
-    return 0
 
 
-def limits(limits: LimitFlags) -> int:  # noqa: ARG001  # only for the help
+def limits(limits: LimitFlags) -> None:
     """
     List the limits. scan, check, show and revoke accept them.
 
     They apply to every prefix of the run. TIME is a duration such as 90s, 5m or 1h30m.
     """
-    return 0
 
 
-def run(run: RunFlags, lookups: LookupFlags, history: HistoryFlags, journal: JournalFlags) -> int:  # noqa: ARG001  # only for the help
+def run(run: RunFlags, lookups: LookupFlags, history: HistoryFlags, journal: JournalFlags) -> None:
     """List the options of a run. Not every command accepts all of them."""
-    return 0
 
 
-def processes(processes: ProcessFlags) -> int:  # noqa: ARG001  # only for the help
+def processes(processes: ProcessFlags) -> None:
     """Find the process and the line of code behind a lease."""
-    return 0
 
 
-TOPICS: dict[str, Callable[..., int]] = {
+TOPICS: dict[str, Callable[..., None]] = {
     topic.__name__: topic for topic in (connection, limits, run, processes)
 }
 

@@ -26,6 +26,5 @@ class HelpFlags:
     )
 
 
-def help(flags: HelpFlags) -> int:  # noqa: A001, ARG001  # main() prints it; declared here for the help
+def help(flags: HelpFlags) -> None:  # noqa: A001  # main() prints it; declared here for the help
     """Show help for a command or topic. Equivalent to `COMMAND --help`."""
-    return 0
