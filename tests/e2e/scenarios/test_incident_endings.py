@@ -20,6 +20,7 @@ from tests.support.commands.incident import revoke_steps, unwrapped
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import build
 from tests.support.lock_clients import GoClient, LockClientProcess, eventually
+from tests.support.processes.ptrace import skip_unless_memory_is_readable
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(300)]
 
@@ -118,6 +119,7 @@ def count_session_goroutines(address: str) -> int:
 def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
     lockclient, cluster, user
 ):
+    skip_unless_memory_is_readable()
     with ExitStack() as stack:
         other = stack.enter_context(GoClient(lockclient, cluster.endpoint).start("pool", ttl=TTL_S))
         idle = int(other.wait_for("session")[0]["lease"], 16)
@@ -131,8 +133,6 @@ def test_steps_end_the_goroutines_of_leaked_sessions_and_spare_an_idle_one(
             eventually(lambda: len(cluster.read_leases()) > 2 * DEFAULT_MAX, within_s=60)
             cluster.compact()
             scan = user.paste("lockdoctor scan /my-lock/ --local").stdout
-        if "no permission" in scan:
-            pytest.skip("this user may not read the memory of its other processes")
         assert count_session_goroutines(address) > 2 * 2 * DEFAULT_MAX
         free_lock, end_sessions = revoke_steps(scan)
 

@@ -5,7 +5,6 @@ Each step that a screen suggests is run as it was printed, against a real Go pro
 """
 
 import contextlib
-import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,6 +13,7 @@ import pytest
 from tests.e2e.verdict_table.harness import Machine, open_bench
 from tests.e2e.verdict_table.printed import parse_in_shell
 from tests.support.commands.incident import revoke_steps, unwrapped
+from tests.support.processes.ptrace import skip_unless_memory_is_readable
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -75,12 +75,11 @@ def holder_process(bench, machine, name):
 
 
 def restart_the_holder(bench, machine):
+    skip_unless_memory_is_readable()
     lock = "/restarted/stock"
     with holder_process(bench, machine, lock) as holder:
         assert holder.stdout.readline() == b"ready\n"
         scan = machine.run("scan", "/restarted/", LIMIT, f"--pid={holder.pid}")
-        if f"pid {holder.pid}" not in scan.stdout and os.geteuid():
-            pytest.skip("this user may not read the memory of its other processes")
 
     with holder_process(bench, machine, lock):  # the successor queues behind the old lease
         show = machine.run("show", lock)

@@ -24,6 +24,7 @@ import pytest
 from tests.e2e.verdict_table.harness import STAGGER_S, Machine, open_bench
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
+from tests.support.processes.ptrace import skip_unless_memory_is_readable
 
 pytestmark = [
     pytest.mark.etcd,
@@ -82,9 +83,8 @@ class Incident:
 
     def find(self, process, *flags):
         """Scan, and have the report name the holder."""
+        skip_unless_memory_is_readable()
         result = self.machine.run("scan", NAME, f"--pid={process.pid}", *flags)
-        if "permission denied" in result.stdout:
-            pytest.skip("this user may not read the memory of its other processes")
         assert f"(pid {process.pid}," in result.stdout, result
 
     def read_truth(self):
