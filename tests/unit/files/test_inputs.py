@@ -177,6 +177,7 @@ NOT_USER_INPUT = {
     "output/json/schemas.py": "package data",
     "commands/serve/app.py": "package data",
     "etcd/local_server.py": "the demo's etcd binary and its log",
+    "etcd/wal.py": "the write-ahead log of guard's own etcd",
     "history/database/paths.py": "the headers of SQLite's files",
     "remediation/journal_file.py": "opens the journal under a lock, and passes it to the reader",
     "processes/local/containers.py": "a namespace in /proc",
