@@ -5,7 +5,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-COMMITS = {"2.0.0": "38a55dc7", "2.1.0": "6bc651bc", "3.0.0": "51c4e111"}
+COMMITS = {"2.0.0": "38a55dc7", "2.1.0": "6bc651bc", "3.0.0": "51c4e111", "3.1.0": "1789230f2"}
 """The commits of the releases that tests run, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
 
