@@ -80,6 +80,7 @@ def restart_the_holder(bench, machine):
     with holder_process(bench, machine, lock) as holder:
         assert holder.stdout.readline() == b"ready\n"
         scan = machine.run("scan", "/restarted/", LIMIT, f"--pid={holder.pid}")
+        assert f"pid {holder.pid}" in scan.stdout
 
     with holder_process(bench, machine, lock):  # the successor queues behind the old lease
         show = machine.run("show", lock)
