@@ -27,7 +27,7 @@ from lockdoctor.core.write_policy.facts import CycleFound, CycleSearch
 from lockdoctor.core.write_policy.reasons import CycleUnchecked, UncheckedCause
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.errors import AccessDeniedError
-from lockdoctor.remediation.context import RemediationContext, read_queue
+from lockdoctor.remediation.context import RemediationContext, read_leases, read_queue
 
 MAX_REVISIONS = 2000
 """How far back a queue's events are read. etcd loads every write in that span to find them."""
@@ -139,9 +139,7 @@ class CycleFinder:
         context, is_hidden = self._context, False
         # A role that may not list a lease's keys still sees those in the scanned queues.
         queues = [queue for session in sessions for queue in self._blocked.get(session, ())]
-        for sample in [
-            reply async for reply in context.cluster.read_leases(sessions, with_keys=True)
-        ]:
+        for sample in (await read_leases(context.cluster, sessions)).values():
             match sample:
                 case FailedSample(reason=NoSampleReason.DENIED) | LeaseSample(attached_keys=None):
                     is_hidden = True

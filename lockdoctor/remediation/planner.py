@@ -7,13 +7,11 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.formatting import count
-from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
 from lockdoctor.core.locks.grouping import queue_of_key
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import (
-    NO_LEASE,
     FailedSample,
     LeaseId,
     LeaseNotFound,
@@ -38,7 +36,7 @@ from lockdoctor.output.messages.holder import (
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.messages.situations import Situation
 from lockdoctor.output.rows import read_holder_name
-from lockdoctor.remediation.context import RemediationContext, read_keys, read_lease
+from lockdoctor.remediation.context import RemediationContext, read_keys, read_lease, read_leases
 from lockdoctor.remediation.cycles import CycleFinder
 from lockdoctor.remediation.holders import HolderIndex
 from lockdoctor.remediation.lease_use import HoldHistory, RoleReader
@@ -86,7 +84,7 @@ async def plan_revocation(
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
-        leases = await _read_leases(context.cluster, batch)
+        leases = await read_leases(context.cluster, (candidate.lease_id for candidate in batch))
         for candidate in batch:
             planned = await planner.plan(candidate, leases.get(candidate.lease_id))
             if isinstance(planned, list):
@@ -325,14 +323,6 @@ def _count_own_waiters(report: Report, candidate: Candidate) -> int:
         takewhile(lambda key: seen.get(key.lease_id) == process, lock.lock.waiters) for lock in held
     )
     return sum(len(list(waiters)) for waiters in own)
-
-
-async def _read_leases(
-    cluster: Cluster, candidates: list[Candidate]
-) -> dict[LeaseId, Sample | FailedSample]:
-    lease_ids = {candidate.lease_id for candidate in candidates} - {NO_LEASE}
-    samples = cluster.read_leases(lease_ids, with_keys=True)
-    return {sample.lease_id: sample async for sample in samples}
 
 
 async def _has_lock_under_name(context: RemediationContext, key: bytes) -> bool:
