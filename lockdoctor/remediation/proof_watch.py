@@ -1,12 +1,14 @@
 """Keep checking, while a plan runs, that each lease to revoke has served only one hold."""
 
+from contextlib import AbstractAsyncContextManager
+
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.lease_use import HoldHistory
 from lockdoctor.remediation.plan.model import RevokePlan, Target
 from lockdoctor.scan.leases.lease_use_watch import LeaseUseWatch
 
 
-class ProofWatch:
+class ProofWatch(AbstractAsyncContextManager["ProofWatch"]):
     """
     Checks that the leases of a plan are still proven to have served only their planned hold.
 
@@ -36,7 +38,7 @@ class ProofWatch:
         await self._watch.catch_up(revision)
         return not (self._watch.gap or target.lease_id in self._watch.used_at)
 
-    async def close(self) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Stop watching."""
         if self._watch:
             await self._watch.close()
