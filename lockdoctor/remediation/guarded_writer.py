@@ -70,6 +70,8 @@ class GuardedWriter[T: AnyTarget]:
         failure: FailureReason | None = None,
     ) -> ActionResult[T]:
         """Build the action's result, with the timing of the writes so far."""
+        if self.written_keys and result in {Result.FAILED, Result.REFUSED}:
+            result = Result.PARTLY  # either would claim that nothing was changed
         began_at = self._first_asked_at
         took_s = 0.0 if began_at is None else max(0.0, self._last_answered_at - began_at)
         return ActionResult(
@@ -80,10 +82,6 @@ class GuardedWriter[T: AnyTarget]:
             was_looked_up=self._was_read_back,
             took_s=took_s,
         )
-
-    def partial_or(self, otherwise: Result) -> Result:
-        """Return PARTLY if any key has been written, and `otherwise` if none has."""
-        return Result.PARTLY if self.written_keys else otherwise
 
     async def write_guarded(
         self, write: Write, keys: Sequence[LockKey], is_applied: IsApplied
@@ -99,7 +97,7 @@ class GuardedWriter[T: AnyTarget]:
             try:
                 write_result = self.record_timing(await write(batch))
             except NO_RESPONSE_ERRORS as error:  # the write was certainly not applied
-                return self.build_result(self.partial_or(Result.FAILED), failure=str(error))
+                return self.build_result(Result.FAILED, failure=str(error))
             if write_result.outcome.needs_verification:
                 failure = await self.read_back(
                     write_result, partial(self._is_batch_applied, batch, is_applied)
@@ -166,6 +164,8 @@ class GuardedWriter[T: AnyTarget]:
             return await step
         except asyncio.CancelledError:
             return self.build_result(Result.UNKNOWN, failure=Failure(FailureKind.CUT_OFF))
+        except NO_RESPONSE_ERRORS as error:  # a read or a grant failed, or a write was not applied
+            return self.build_result(Result.FAILED, failure=str(error))
 
     async def run_journaled(
         self, intent: Intent, act: Callable[[], Awaitable[ActionResult[T]]]
@@ -204,7 +204,7 @@ class GuardedWriter[T: AnyTarget]:
             if is_full
             else write_result.error_message
         )
-        return self.build_result(self.partial_or(Result.FAILED), failure=failure)
+        return self.build_result(Result.FAILED, failure=failure)
 
     async def _explain_unapplied_write(
         self, batch: Sequence[LockKey], *, is_last: bool
@@ -213,7 +213,7 @@ class GuardedWriter[T: AnyTarget]:
         try:
             current = await read_keys(self.context.key_writer, (key.key for key in batch))
         except NO_RESPONSE_ERRORS as error:
-            return self.build_result(self.partial_or(Result.REFUSED), failure=str(error))
+            return self.build_result(Result.REFUSED, failure=str(error))
         if not current and not self.written_keys and is_last:
             return self.build_result(Result.ALREADY_GONE)
         # If no key changed, the guard passed, so the write must have failed because the lease is
@@ -221,7 +221,7 @@ class GuardedWriter[T: AnyTarget]:
         changed = tuple(
             change for key in batch for change in find_key_changes(key, current.get(key.key))
         )
-        return self.build_result(self.partial_or(Result.REFUSED), changed or (LeaseGoneAlready(),))
+        return self.build_result(Result.REFUSED, changed or (LeaseGoneAlready(),))
 
     async def _is_batch_applied(
         self, batch: Sequence[LockKey], is_applied: IsApplied
