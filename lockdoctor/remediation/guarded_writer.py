@@ -1,9 +1,10 @@
 """Guarded, journaled writes to etcd, and reading back those whose outcome is unclear."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 
 from msgspec.structs import replace
 
@@ -93,7 +94,7 @@ class GuardedWriter[T: AnyTarget]:
             is_applied: Decides from a re-read key whether a write with an unclear outcome went
                 through.
         """
-        for batch in _split_into_batches(keys):
+        for batch in batched(keys, MAX_KEYS_PER_WRITE, strict=False):
             try:
                 write_result = self.record_timing(await write(batch))
             except NO_RESPONSE_ERRORS as error:  # the write was certainly not applied
@@ -250,8 +251,3 @@ def make_moved_check(lease_id: LeaseId) -> IsApplied:
         return None if [*find_key_changes(planned, current)] else False
 
     return is_applied
-
-
-def _split_into_batches(keys: Sequence[LockKey]) -> Iterator[Sequence[LockKey]]:
-    for start in range(0, len(keys), MAX_KEYS_PER_WRITE):
-        yield keys[start : start + MAX_KEYS_PER_WRITE]
