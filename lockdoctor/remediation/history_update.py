@@ -19,9 +19,6 @@ from lockdoctor.remediation.plan.model import ActionResult, Target
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.prepare import Run
 
-HOLD_ENDED_RESULTS = frozenset({Result.DONE, Result.PARTLY, Result.UNKNOWN})
-"""The results after which a hold has ended, or may have."""
-
 MAX_CONFIRMED_REVOKES = 1000
 """How many of a cluster's latest confirmed revokes the history keeps."""
 
@@ -73,7 +70,7 @@ def record_released_holds(
             approved.lock if approved.is_holder and result.result is Result.DONE else None,
         )
         for result in results
-        if result.result in HOLD_ENDED_RESULTS
+        if result.result.may_have_written
         for approved in result.target.approved_holds
     ]
     if not freed:

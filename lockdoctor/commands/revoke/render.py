@@ -104,7 +104,6 @@ RESULT_STYLES = {
     Result.UNKNOWN: "bold red",
 }
 
-_UNCHANGED = frozenset({Result.ALREADY_GONE, Result.REFUSED, Result.FAILED})
 _NO_FLAGS = RevokeSuggestions()
 _BLANK = Text()
 
@@ -462,7 +461,7 @@ def is_summed_up(result: ActionResult[Target], plan: RevokePlan, *, has_prompted
     That is a target for which nothing was changed or, after a prompt, a revoked session.
     """
     is_counted = has_prompted and result.result is Result.DONE and not result.target.approved_holds
-    is_alike = is_counted or result.result in _UNCHANGED
+    is_alike = is_counted or not result.result.may_have_written
     return is_alike and not result.unrecorded and len(plan.targets) > 1
 
 
@@ -515,7 +514,9 @@ def render_revoke_summary(
     summed_up = [
         result for result in report.results if is_summed_up(result, plan, has_prompted=has_prompted)
     ]
-    yield from _render_causes([result for result in summed_up if result.result in _UNCHANGED])
+    yield from _render_causes(
+        [result for result in summed_up if not result.result.may_have_written]
+    )
     sessions = list(_list_spared_sessions(plan, commands)) if has_prompted else []
     if revoked := sum(result.result is Result.DONE for result in summed_up):
         sessions.insert(0, f"Revoked {count(revoked, 'lease')} (see `{commands.journal()}`).")

@@ -35,6 +35,11 @@ class Result(enum.Enum):
     UNKNOWN = "unknown"
     """No outcome was recorded, or no read could establish whether the write was applied."""
 
+    @property
+    def may_have_written(self) -> bool:
+        """Return whether the action changed etcd, or may have."""
+        return self in {Result.DONE, Result.PARTLY, Result.UNKNOWN}
+
 
 class WriteOutcome(enum.Enum):
     """What etcd's response to a single write says about whether it was applied."""

@@ -122,8 +122,7 @@ class Entry(Struct, frozen=True):
         if self.outcome is not None and self.outcome.deleted is not None:
             deleted = frozenset(self.outcome.deleted)
             return tuple(key for key in self.intent.keys if key.key in deleted)
-        may_have_deleted = self.result in {Result.DONE, Result.PARTLY, Result.UNKNOWN}
-        return self.intent.keys if may_have_deleted else ()
+        return self.intent.keys if self.result.may_have_written else ()
 
 
 def join_entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...]:

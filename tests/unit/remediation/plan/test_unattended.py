@@ -21,7 +21,6 @@ from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.unattended import (
     MAX_SAMPLED_LEASES,
-    NO_WRITE_RESULTS,
     RemediationChoice,
     choose_locks_to_release,
     pick_leases_to_sample,
@@ -42,6 +41,7 @@ from tests.support.factories.reports import (
 
 PREFIX = b"/my-lock/"
 HELD_S = 1800.0
+NO_WRITE_RESULTS = {Result.REFUSED, Result.FAILED, Result.ALREADY_GONE}
 
 
 def a_remediation_rule(**fields: Any) -> TreatSettings:
