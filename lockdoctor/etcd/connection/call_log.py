@@ -4,15 +4,17 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
 
 from lockdoctor.etcd.connection.endpoints import Endpoint
 from lockdoctor.etcd.connection.errors import one_line
+from lockdoctor.etcd.protos import build_stub
 
 LOG = logging.getLogger("lockdoctor.etcd")
 
@@ -47,9 +49,13 @@ def logged_call(method: str, endpoint: Endpoint) -> Iterator[None]:
         _log_call(method, endpoint, outcome, started_at)
 
 
-def logged_channel(channel: Any, endpoint: Endpoint) -> Any:
-    """Wrap a channel so that its calls are logged. If logging is off, return it unchanged."""
-    return _LoggedChannel(channel, endpoint) if is_logging() else channel
+def build_logged_stub(service: str, channel: Any, endpoint: Endpoint) -> SimpleNamespace:
+    """Build a service's stub, whose calls are logged. If logging is off, they are not wrapped."""
+    stub = build_stub(service, channel)
+    if is_logging():
+        for name, start in vars(stub).items():
+            setattr(stub, name, partial(_start_call, f"{service}/{name}", endpoint, start))
+    return stub
 
 
 class LookupLog:
@@ -60,14 +66,9 @@ class LookupLog:
         self._started_at = _now()
         self._status_counts: dict[Endpoint, Counter[str]] = {}
 
-    @contextmanager
-    def collecting(self) -> Iterator[None]:
+    def collecting(self) -> AbstractContextManager[object]:
         """Count the lookups that this block and its tasks start, instead of logging each."""
-        token = _lookup_log.set(self)
-        try:
-            yield
-        finally:
-            _lookup_log.reset(token)
+        return _lookup_log.set(self)
 
     def add(self, endpoint: Endpoint, outcome: str) -> None:
         """Count one lookup by its endpoint and outcome."""
@@ -80,48 +81,26 @@ class LookupLog:
             _log_call(f"{_LOOKUP_METHOD} x {counts.total()}", endpoint, outcome, self._started_at)
 
 
-class _LoggedChannel:
-    """A channel wrapper that logs the two kinds of call that lockdoctor makes."""
+def _start_call(
+    method: str, endpoint: Endpoint, start: Callable[..., Any], *request: Any, **options: Any
+) -> Any:
+    """Start a call that is logged, or counted in the lookups' summary, when it ends."""
+    started_at = _now()
+    summary = _lookup_log.get() if method == _LOOKUP_METHOD else None
 
-    def __init__(self, channel: Any, endpoint: Endpoint) -> None:
-        self._channel = channel
-        self._endpoint = endpoint
+    def log(done: Any) -> None:
+        if summary:
+            summary.add(endpoint, _status_name(done))
+        else:
+            _log_call(method, endpoint, _status_name(done), started_at)
 
-    def unary_unary(self, path: str, **serializers: Any) -> Callable[..., Any]:
-        return partial(
-            self._start, _method_name(path), self._channel.unary_unary(path, **serializers)
-        )
-
-    def stream_stream(self, path: str, **serializers: Any) -> Callable[..., Any]:
-        return partial(
-            self._start, _method_name(path), self._channel.stream_stream(path, **serializers)
-        )
-
-    def _start(self, method: str, start: Callable[..., Any], *request: Any, **options: Any) -> Any:
-        """Start a call that is logged, or counted in the lookups' summary, when it ends."""
-        started_at = _now()
-        summary = _lookup_log.get() if method == _LOOKUP_METHOD else None
-
-        def log(done: Any) -> None:
-            if summary:
-                summary.add(self._endpoint, _status_name(done))
-            else:
-                _log_call(method, self._endpoint, _status_name(done), started_at)
-
-        call = start(*request, **options)
-        call.add_done_callback(log)
-        return call
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._channel, name)
+    call = start(*request, **options)
+    call.add_done_callback(log)
+    return call
 
 
 def _now() -> float:
     return asyncio.get_running_loop().time()
-
-
-def _method_name(path: str) -> str:
-    return path.rpartition(".")[2]  # /etcdserverpb.KV/Range becomes KV/Range
 
 
 def _status_name(call: Any) -> str:

@@ -5,12 +5,11 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from lockdoctor.etcd.connection.call_log import logged_channel
+from lockdoctor.etcd.connection.call_log import build_logged_stub
 from lockdoctor.etcd.connection.endpoints import Endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.connection.tls_relay import TlsRelay
-from lockdoctor.etcd.protos import build_stub
 
 type Options = list[tuple[str, int | str]]
 """gRPC channel options, as (name, value) pairs."""
@@ -36,13 +35,12 @@ class Member:
         self._relay = TlsRelay(endpoint, self.tls) if skips_verification else None
         options = _channel_options(self.dial_timeout_s) + keepalive_options(settings)
         self.channel = _channel(endpoint, self.tls, options, self._relay)
-        channel = logged_channel(self.channel, endpoint)
-        self.kv = build_stub("KV", channel)
-        self.lease = build_stub("Lease", channel)
-        self.watch = build_stub("Watch", channel)
-        self.auth = build_stub("Auth", channel)
-        self.cluster = build_stub("Cluster", channel)
-        self.maintenance = build_stub("Maintenance", channel)
+        self.kv = build_logged_stub("KV", self.channel, endpoint)
+        self.lease = build_logged_stub("Lease", self.channel, endpoint)
+        self.watch = build_logged_stub("Watch", self.channel, endpoint)
+        self.auth = build_logged_stub("Auth", self.channel, endpoint)
+        self.cluster = build_logged_stub("Cluster", self.channel, endpoint)
+        self.maintenance = build_logged_stub("Maintenance", self.channel, endpoint)
         self.allows_status = True
         """False once the member has denied its status to this user."""
         self.is_grpc_proxy: bool | None = None

@@ -15,9 +15,9 @@ import pytest
 from lockdoctor.cli.main import main
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import AccessDeniedError
-from lockdoctor.etcd.connection.call_log import LOG, logged_channel
+from lockdoctor.etcd.connection.call_log import LOG, build_logged_stub
 from lockdoctor.etcd.connection.endpoints import Endpoint, parse_endpoint
-from lockdoctor.etcd.protos import build_stub, rpc
+from lockdoctor.etcd.protos import rpc
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -138,12 +138,13 @@ def test_calls_are_not_logged_by_default_or_with_debug(
     assert calls(lockdoctor(tmp_path, *args, *user, "--debug").stderr) == {}
 
 
-def test_channel_is_not_wrapped_when_logging_is_off(auth_server: EtcdServer) -> None:
+def test_calls_are_not_wrapped_when_logging_is_off(auth_server: EtcdServer) -> None:
 
     async def scenario() -> None:
         async with grpc.aio.insecure_channel(auth_server.address) as channel:
             endpoint = parse_endpoint(auth_server.address, bare_uses_tls=False)
-            assert logged_channel(channel, endpoint) is channel
+            stub = build_logged_stub("KV", channel, endpoint)
+            assert isinstance(stub.Range, grpc.aio.UnaryUnaryMultiCallable)
 
     run(scenario())
 
@@ -195,7 +196,7 @@ def test_password_in_an_endpoint_url_is_not_logged(
         # The endpoint only labels the log's lines. The channel decides where the call goes.
         endpoint = Endpoint("https://ops:hunter2@10.0.0.1:2379", "10.0.0.1", 2379, uses_tls=True)
         async with grpc.aio.insecure_channel(etcd.address) as channel:
-            ask = build_stub("KV", logged_channel(channel, endpoint)).Range
+            ask = build_logged_stub("KV", channel, endpoint).Range
             await ask(rpc.RangeRequest(key=b"secret"), metadata=[("secret", "hunter2")])
 
     with caplog.at_level(logging.INFO, logger=LOG.name):
