@@ -7,7 +7,7 @@ descriptors in its files are still valid. This module extracts them without runn
 builds the messages and stubs on the fast runtime. That also avoids loading etcd3's client and its
 dependencies, which saves a tenth of the startup time of `check` (see `make bench`).
 
-Import `etcd3` after this module, never before. If etcd3 loads by itself, its messages are used.
+Import `etcd3` after this module, never before.
 """
 
 import ast
@@ -25,7 +25,9 @@ from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sa
 from lockdoctor.core.locks.locks import LockKey
 
 PACKAGE = "etcd3.etcdrpc"
-DESCRIPTOR_LITERAL = re.compile(r"""serialized_pb=(?:_b\()?(b?'(?:[^'\\\n]++|\\.)*+')""")
+DESCRIPTOR_LITERAL = re.compile(
+    r"""(?:serialized_pb=(?:_b\()?|AddSerializedFile\(\s*)(b?'(?:[^'\\\n]++|\\.)*+')"""
+)
 GENERATED_MODULES = ("kv_pb2", "auth_pb2", "rpc_pb2")
 """etcd3's generated modules, in dependency order."""
 
@@ -37,18 +39,13 @@ def load() -> None:
     Raises:
         ImportError: etcd3 is not installed, or has an unknown layout.
     """
-    if PACKAGE in sys.modules or _loads_by_itself():
+    if PACKAGE in sys.modules:
         return
     # A separate pool: other packages might have files of the same plain names (kv.proto).
     pool = descriptor_pool.DescriptorPool()
     for name in GENERATED_MODULES:
         full_name = f"{PACKAGE}.{name}"
         sys.modules[full_name] = _build_module(full_name, pool, _extract_descriptor(name))
-
-
-def _loads_by_itself() -> bool:
-    """Return whether the installed etcd3 works with current protobuf, without importing it."""
-    return "serialized_pb=_b(" not in _read_source(GENERATED_MODULES[0])
 
 
 def _read_source(name: str) -> str:
@@ -109,10 +106,7 @@ def _bind_method(channel: Any, method: Any) -> Any:
 
 
 load()
-kv, rpc = (
-    sys.modules.get(name) or importlib.import_module(name)
-    for name in (f"{PACKAGE}.kv_pb2", f"{PACKAGE}.rpc_pb2")
-)
+kv, rpc = sys.modules[f"{PACKAGE}.kv_pb2"], sys.modules[f"{PACKAGE}.rpc_pb2"]
 
 MAX_VALUE_BYTES = 4096
 """Values are truncated to this: no recipe needs more, and 100,000 locks must fit in memory."""
