@@ -3,7 +3,7 @@
 import asyncio
 import socket
 import tempfile
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from lockdoctor.errors import ConfigError
@@ -30,15 +30,19 @@ class TlsRelay:
         self._tls = tls
         self._context = tls.create_context()
         self._context.set_alpn_protocols([ALPN])
-        self._directory = _create_private_directory()
-        path = Path(self._directory.name) / "etcd"
-        self._socket = socket.socket(socket.AF_UNIX)
-        try:
-            self._socket.bind(str(path))
-        except OSError as error:
-            self._socket.close()
-            self._directory.cleanup()
-            raise _socket_error(error) from error
+        with ExitStack() as cleanup:
+            try:
+                directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="lockdoctor-"))
+                path = Path(directory) / "etcd"
+                self._socket = cleanup.enter_context(socket.socket(socket.AF_UNIX))
+                self._socket.bind(str(path))
+            except OSError as error:
+                raise ConfigError(
+                    "Cannot create the socket that --insecure-skip-tls-verify needs in"
+                    f" {tempfile.gettempdir()}: {error.strerror or error}."
+                    " Set TMPDIR to another directory."
+                ) from error
+            self._cleanup = cleanup.pop_all()
         self._socket.listen()
         self.target = f"unix:{path}"
         """The address for gRPC to connect to."""
@@ -56,8 +60,7 @@ class TlsRelay:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        self._socket.close()
-        self._directory.cleanup()
+        self._cleanup.close()
 
     def _accept(self) -> None:
         with suppress(OSError):  # gRPC will reconnect
@@ -100,17 +103,3 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
     while chunk := await reader.read(MAX_CHUNK_BYTES):
         writer.write(chunk)
         await writer.drain()
-
-
-def _create_private_directory() -> tempfile.TemporaryDirectory[str]:
-    try:
-        return tempfile.TemporaryDirectory(prefix="lockdoctor-")
-    except OSError as error:
-        raise _socket_error(error) from error
-
-
-def _socket_error(error: OSError) -> ConfigError:
-    return ConfigError(
-        "Cannot create the socket that --insecure-skip-tls-verify needs in"
-        f" {tempfile.gettempdir()}: {error.strerror or error}. Set TMPDIR to another directory."
-    )
