@@ -11,11 +11,10 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any
 
-from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
-from google.protobuf.unknown_fields import UnknownFieldSet
 
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.protobuf import decode_fields
 from lockdoctor.etcd.protos import rpc
 
 _ENTRY_RECORD = 2
@@ -52,12 +51,13 @@ def select_revoked(directory: Path, keys: Collection[LockKey]) -> list[LockKey] 
 
 
 def _read_requests(directory: Path) -> Iterator[Any]:
+    # The package etcd3 has no descriptors for the log.
     for path in sorted((directory / "data" / "member" / "wal").iterdir()):
         log = BytesIO(path.read_bytes() if path.suffix == ".wal" else b"")
         while size := int.from_bytes(log.read(8)[:7], "little"):
-            record = _decode(log.read(size + -size % 8)[:size])  # it is padded to 8 bytes
-            entry = _decode(record[3]) if record[1] == _ENTRY_RECORD else {}
-            fields = _decode(entry.get(4, b""))
+            record = decode_fields(log.read(size + -size % 8)[:size])  # it is padded to 8 bytes
+            entry = decode_fields(record[3]) if record[1] == _ENTRY_RECORD else {}
+            fields = decode_fields(entry.get(4, b""))
             for number in fields.keys() & _TYPES if _HEADER_FIELD in fields else ():
                 yield from _unpack(_TYPES[number].FromString(fields[number]))
 
@@ -70,8 +70,3 @@ def _unpack(request: Any) -> Iterator[Any]:
     for operation in (*request.success, *request.failure):
         for _, inner in operation.ListFields():
             yield from _unpack(inner)
-
-
-def _decode(message: bytes) -> dict[int, Any]:
-    """Return a message's fields by number. The package etcd3 has no descriptors for the log."""
-    return {field.field_number: field.data for field in UnknownFieldSet(Empty.FromString(message))}

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from lockdoctor.core.protobuf import VARINT, decode_varint
 from lockdoctor.processes.addresses.pcap import Packet
 
 _LINK_OFFSETS: dict[int, tuple[int | None, int]] = {
@@ -41,6 +42,9 @@ clients do not.
 
 Source: RFC 9113, section 6.1; LeaseKeepAliveRequest in etcd's rpc.proto.
 """
+
+_REQUEST = re.compile(rb"\x08(%b)" % VARINT)
+"""A protobuf message that has only field 1, an int64."""
 
 _END_OF_STREAM = b"\0\0\0\0\x01"
 """An empty DATA frame with END_STREAM, up to its stream ID."""
@@ -201,19 +205,7 @@ def _find_lease_ids(data: bytes) -> Iterator[tuple[int, int]]:
         while offset + _MESSAGE_HEADER < end <= len(data):
             message_start = offset + _MESSAGE_HEADER
             offset = message_start + int.from_bytes(data[offset + 1 : message_start], "big")
-            lease_id = _decode_single_int(data[message_start:offset])
-            if lease_id is None or offset > end:
+            request = _REQUEST.fullmatch(data[message_start:offset])
+            if request is None or offset > end:
                 break
-            yield lease_id, offset
-
-
-def _decode_single_int(message: bytes) -> int | None:
-    """Decode a protobuf message that has only field 1, an int64. Return None for any other."""
-    number, last = 0, len(message) - 1
-    if not 1 <= last <= 10 or message[0] != 8:  # noqa: PLR2004 - a varint; field 1
-        return None
-    for index, byte in enumerate(message[1:]):
-        number |= (byte & 0x7F) << 7 * index
-        if (byte < 0x80) != (index == last - 1):  # noqa: PLR2004 - the last byte of a varint
-            return None
-    return number - (number >> 63 << 64)
+            yield decode_varint(request[1]), offset

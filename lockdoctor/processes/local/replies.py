@@ -11,17 +11,17 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.protobuf import VARINT, decode_varint
 from lockdoctor.processes.local.words import find_all
 from lockdoctor.processes.source_types import AwaitedReplies
 
 MAX_REPLY_BYTES = 1024
 """In Java, a reply takes 150 bytes, and about 200 more for each field that jetcd does not know."""
 
-_VARINT = rb"[\x80-\xff]{0,9}[\0-\x7f]"
 _GRPC_PREFIX_BYTES, _CLUSTER_OFFSET = 5, 7
 _GRPC_START = re.compile(
     rb"\0\0\0\0(?P<size>.)\n(?P<header_size>[\0-\x7f])\x08%b\x10%b\x18(?P<revision>%b)\x20%b"
-    % ((_VARINT,) * 4),
+    % ((VARINT,) * 4),
     re.DOTALL,
 )
 """
@@ -29,7 +29,7 @@ gRPC's length prefix, and the start of a LeaseKeepAliveResponse (etcd's rpc.prot
 the cluster, member, revision and raft term. It may have more, such as the leader since etcd 3.8.
 """
 
-_GRPC_END = re.compile(rb"\x10(?P<lease>%b)\x18(?P<ttl>%b)" % (_VARINT, _VARINT))
+_GRPC_END = re.compile(rb"\x10(?P<lease>%b)\x18(?P<ttl>%b)" % (VARINT, VARINT))
 """What follows the header: the lease and its TTL."""
 
 _JSON = re.compile(
@@ -117,7 +117,7 @@ def _parse_grpc(data: bytes, offset: int) -> Iterator[_Parsed]:
     end = _GRPC_END.match(data, start.end("header_size") + start["header_size"][0])
     # The reply to TimeToLive starts the same, but is longer.
     if end and end.end() == offset + _GRPC_PREFIX_BYTES + start["size"][0]:
-        lease, revision, ttl = map(_decode_varint, (end["lease"], start["revision"], end["ttl"]))
+        lease, revision, ttl = map(decode_varint, (end["lease"], start["revision"], end["ttl"]))
         yield offset, lease, revision, ttl
 
 
@@ -140,9 +140,3 @@ def _parse_java(data: bytes, offset: int) -> Iterator[_Parsed]:
 def _encode_varint(number: int) -> bytes:
     rest = number >> 7
     return bytes([number & 0x7F | 0x80]) + _encode_varint(rest) if rest else bytes([number])
-
-
-def _decode_varint(varint: bytes) -> int:
-    """Decode a protobuf int64."""
-    number = sum((byte & 0x7F) << 7 * place for place, byte in enumerate(varint))
-    return number - (number >> 63 << 64)
