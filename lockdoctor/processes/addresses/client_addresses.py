@@ -39,10 +39,10 @@ class PacketCapture:
     def read(self, opened: io.BufferedIOBase) -> None:
         """Read the capture to its end. Another thread may call `list_clients` meanwhile."""
         for packet in read_packets(opened.read):
-            for lease_id, address, at in self._finder.find(packet):
-                count, first_at, _ = self._keepalives.get((lease_id, address), (0, at, at))
+            for client in self._finder.find(packet):
+                count, first_at, _ = self._keepalives.get(client, (0, packet.at, packet.at))
                 if count or len(self._keepalives) < MAX_CLIENTS:
-                    self._keepalives[lease_id, address] = (count + 1, first_at, at)
+                    self._keepalives[client] = (count + 1, first_at, packet.at)
 
     def list_clients(self) -> Iterator[LeaseClient]:
         """Yield one LeaseClient for each lease and address seen so far."""

@@ -79,15 +79,6 @@ class Segment(NamedTuple):
     """Whether the capture contains only the start of the packet."""
 
 
-class KeepAlive(NamedTuple):
-    """One keepalive request found in a capture."""
-
-    lease_id: int
-    address: str
-    """The sender, such as 10.0.3.7:46730."""
-    at: float
-
-
 class KeepAliveFinder:
     """Finds keepalive requests packet by packet, including those split across packets."""
 
@@ -104,8 +95,8 @@ class KeepAliveFinder:
         self._tails: dict[Connection, tuple[int, bytes]] = {}
         """By connection: the next expected sequence number, and the unparsed bytes before it."""
 
-    def find(self, packet: Packet) -> Iterator[KeepAlive]:
-        """Yield the keepalives that end in this packet."""
+    def find(self, packet: Packet) -> Iterator[tuple[int, str]]:
+        """Yield the lease and sender (as 10.0.3.7:46730) of the keepalives that end in a packet."""
         if packet.link_type not in _LINK_OFFSETS:
             self.unknown_link_type = packet.link_type
             return
@@ -121,7 +112,7 @@ class KeepAliveFinder:
         data, parsed_to = self._reassemble(connection, segment), 0
         for lease_id, end in _find_lease_ids(data):
             parsed_to = end
-            yield KeepAlive(lease_id, _format_address(*segment.sender), packet.at)
+            yield lease_id, _format_address(*segment.sender)
         if data:
             # Keep just enough bytes to complete a keepalive that continues in the next packet.
             next_sequence = (segment.sequence + len(segment.data)) % (1 << 32)

@@ -46,11 +46,7 @@ SENT = list(read_packets(io.BytesIO(ETHERNET).read))
 def keepalives_in(sent: list[Packet]) -> set[tuple[int, str]]:
     """Return the lease and client address of each keepalive in the packets."""
     finder = KeepAliveFinder()
-    return {
-        (keepalive.lease_id, keepalive.address)
-        for packet in sent
-        for keepalive in finder.find(packet)
-    }
+    return {keepalive for packet in sent for keepalive in finder.find(packet)}
 
 
 def read(source: PacketCapture, raw: bytes) -> list[LeaseClient]:
