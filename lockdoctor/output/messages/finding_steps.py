@@ -184,8 +184,7 @@ def _break_self_deadlock(verdict: Verdict, lock: LockReport, report: Report) -> 
 
 
 def _name_in_revoke(lock: LockReport, report: Report, verdict: Verdict | None = None) -> str | None:
-    release = commands.prepare_release(lock, report.user_flags, verdict, report.notes)
-    return commands.release_command(release, report.user_flags) if release else None
+    return commands.release_command(lock, report.user_flags, verdict, report.notes)
 
 
 def is_offered(lock: LockReport, report: Report) -> bool:

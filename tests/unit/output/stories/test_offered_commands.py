@@ -14,7 +14,7 @@ from lockdoctor.output.messages.incident_steps import point_to_show
 from lockdoctor.output.messages.steps import MAX_STEP_CHARS
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
-    prepare_release,
+    release_command,
     revoke_command,
 )
 from tests.support.factories.offers import (
@@ -146,7 +146,7 @@ def test_waiter_without_a_lease_is_freed_instead_of_the_holder():
 
 @pytest.mark.parametrize("hold", [with_lock(LEAK, seniority=Seniority.LATER), a_hold("leader")])
 def test_possible_waiter_or_leader_has_no_command(hold):
-    assert prepare_release(hold, NO_USER_FLAGS) is None
+    assert release_command(hold, NO_USER_FLAGS) is None
 
 
 @pytest.mark.parametrize(

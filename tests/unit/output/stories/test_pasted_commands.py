@@ -20,7 +20,6 @@ from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.suggested_commands import (
     build_command,
     lock_prefix,
-    prepare_release,
     release_command,
     scan_command,
     show_command,
@@ -143,7 +142,7 @@ def test_a_pasted_command_selects_only_its_lock(cluster, json_of, name):
     lines = (
         show_command(lock, NO_USER_FLAGS),
         scan_command([lock_prefix(lock)], NO_USER_FLAGS),
-        release_command(prepare_release(report, limited), limited),
+        release_command(report, limited),
     )
     show, scan, revoke = paste("bash", lines)
 

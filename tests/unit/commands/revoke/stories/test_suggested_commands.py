@@ -22,7 +22,7 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, select_prefixes
 from lockdoctor.output.messages.finding_steps import release_step
 from lockdoctor.output.messages.next_steps import next_steps
-from lockdoctor.output.messages.suggested_commands import prepare_release
+from lockdoctor.output.messages.suggested_commands import release_command
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -215,7 +215,7 @@ def test_key_with_a_mutex_under_its_name_is_suggested_only_once_revoke_would_acc
             report = await scan(replace(REQUEST, policy=policy), environment)
             (single,) = (lock for lock in report.all_locks if not lock.lock.has_queue)
 
-            release = prepare_release(single, UserFlags(), notes=report.notes)
+            release = release_command(single, UserFlags(), notes=report.notes)
 
             assert (release is not None) is is_suggested
 
