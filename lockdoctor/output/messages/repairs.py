@@ -8,7 +8,7 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
-    add_connection_flags,
+    etcdctl_command,
     lease_argument,
     quote_for_shell,
 )
@@ -19,7 +19,7 @@ def list_repairs(finding: Finding, user_flags: UserFlags) -> Iterator[Step]:
     verdict = finding.verdict
 
     def etcdctl(label: str, arguments: str) -> Step:
-        return Step(label, add_connection_flags(f"etcdctl {arguments}", user_flags))
+        return Step(label, etcdctl_command(arguments, user_flags))
 
     if verdict.kind in {VerdictKind.DANGLING, VerdictKind.GHOST_LEASE}:
         yield etcdctl("Compare the members' data", "endpoint hashkv --cluster")

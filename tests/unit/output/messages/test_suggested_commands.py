@@ -16,7 +16,7 @@ from lockdoctor.output.messages.finding_steps import release_step
 from lockdoctor.output.messages.repairs import list_repairs
 from lockdoctor.output.messages.suggested_commands import (
     DEFAULT_MAX_TARGETS,
-    add_connection_flags,
+    etcdctl_command,
     revoke_command,
 )
 from tests.support.factories.report_examples import an_eternal_lock, leaked_sessions
@@ -142,19 +142,12 @@ def test_revoke_command_raises_max_unless_the_user_set_it(count, flags, expected
     assert build_selection(RevokeFlags()).max_targets == DEFAULT_MAX_TARGETS
 
 
-@pytest.mark.parametrize(
-    ("line", "completed"),
-    [
-        ("lockdoctor revoke --undo 1a", "lockdoctor revoke --config 'my file' --undo 1a"),
-        ("etcdctl lease revoke 1a", "ETCDCTL_ENDPOINTS=a:1,b:2 etcdctl lease revoke 1a"),
-        ("# no command", "# no command"),
-    ],
-)
-def test_command_is_completed_with_connection_flags(line: str, completed: str) -> None:
+def test_etcdctl_command_is_completed_with_connection_flags() -> None:
     user_flags = UserFlags(("--config", "my file"), ("--endpoints", "a:1,b:2"))
+    line = "etcdctl lease revoke 1a"
 
-    assert add_connection_flags(line, user_flags) == completed
-    assert add_connection_flags(line, NO_USER_FLAGS) == line
+    assert etcdctl_command("lease revoke 1a", user_flags) == f"ETCDCTL_ENDPOINTS=a:1,b:2 {line}"
+    assert etcdctl_command("lease revoke 1a", NO_USER_FLAGS) == line
 
 
 def test_every_command_of_a_finding_gets_connection_flags() -> None:
