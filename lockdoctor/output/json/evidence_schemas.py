@@ -6,7 +6,9 @@ They are the reference for each kind of evidence, which `lockdoctor schema scan`
 
 import enum
 import json
+import pkgutil
 from functools import cache
+from importlib import import_module
 from pathlib import Path
 from types import NoneType
 from typing import Any, get_args
@@ -14,44 +16,18 @@ from typing import Any, get_args
 from msgspec import Struct
 from msgspec.structs import fields as fields_of
 
-from lockdoctor.core.evidence import (
-    code,
-    groups,
-    holder_activity,
-    holds,
-    keys,
-    leads,
-    processes,
-    queue,
-    renewals,
-    sessions,
-    short_holds,
-)
+import lockdoctor.core.evidence
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
 
-_MODULES = (
-    renewals,
-    holds,
-    short_holds,
-    queue,
-    keys,
-    sessions,
-    groups,
-    processes,
-    holder_activity,
-    code,
-    leads,
-)
+_MODULE_NAMES = [
+    import_module(f"lockdoctor.core.evidence.{module.name}").__name__
+    for module in pkgutil.iter_modules(lockdoctor.core.evidence.__path__)
+]
 
-EVIDENCE_TYPES = tuple(
-    evidence_type
-    for module in _MODULES
-    for evidence_type in Evidence.__subclasses__()
-    if evidence_type.__module__ == module.__name__
-)
-"""Every evidence class, grouped by the module that defines it."""
+EVIDENCE_TYPES = [kind for kind in Evidence.__subclasses__() if kind.__module__ in _MODULE_NAMES]
+"""Every evidence class. It is known as a subclass only once its module has been imported."""
 
 _SHORTHAND_TYPES = {
     int: "integer",
