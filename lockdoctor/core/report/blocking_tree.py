@@ -78,31 +78,23 @@ class BlockingTree:
         Args:
             blocks: How many waiters the root blocks in total; None if too many to count.
         """
-        self.shown.add(root)
-        yield self._build_row(root, level=0, parent=None, blocks=blocks)
-        pending = [(child, root, 1) for child in reversed(self.children[root])]
+        pending: list[tuple[LockId, LockId | None, int]] = [(root, None, 0)]
         while pending:
             lock_id, parent, level = pending.pop()
             if lock_id in self.shown:
                 continue
             self.shown.add(lock_id)
-            yield self._build_row(lock_id, level, parent, blocks=None)
+            lock = self.locks[lock_id]
+            yield BlockedLock(
+                lock=lock_id,
+                level=level,
+                behind=parent,
+                session=lock.holder.lease_id if lock.holder and lock.holder.has_lease else None,
+                waiters=len(lock.waiters),
+                total_waiters=None if parent else blocks,
+            )
             children = self.children.get(lock_id, ())
             pending += [(child, lock_id, level + 1) for child in reversed(children)]
-
-    def _build_row(
-        self, lock_id: LockId, level: int, parent: LockId | None, blocks: int | None
-    ) -> BlockedLock:
-        """Build the row for a lock whose holder waits for `parent`."""
-        lock = self.locks[lock_id]
-        return BlockedLock(
-            lock=lock.id,
-            level=level,
-            behind=parent,
-            session=lock.holder.lease_id if lock.holder and lock.holder.has_lease else None,
-            waiters=len(lock.waiters),
-            total_waiters=blocks,
-        )
 
     def count_blocked(self, lock_ids: Collection[LockId]) -> Blocks | None:
         """Count the waiters and locks behind some locks; None if that takes too many steps."""
