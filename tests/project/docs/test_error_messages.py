@@ -15,7 +15,6 @@ ENDS = (".", "?", "`", ">")
 FRAGMENTS = {
     "ValueError": "the caller adds the flag or line, and the period",
     "PatternError": "the caller adds the key and the line, and the period",
-    "TemplateError": "as PatternError",
     "BadParameter": "typer adds the option, the command the period",
     "ProtocolError": "a reason, quoted in a note",
     "ProcessReadError": "a reason, quoted after the name of the process",

@@ -1,5 +1,6 @@
 """Parse and validate [[recipe]] tables, both built-in and user-defined."""
 
+import enum
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NoReturn
 
@@ -23,12 +24,7 @@ from lockdoctor.core.locks.recipes.pattern import (
     PatternError,
     parse_pattern,
 )
-from lockdoctor.core.locks.recipes.product import (
-    ProductInfo,
-    Template,
-    TemplateError,
-    parse_template,
-)
+from lockdoctor.core.locks.recipes.product import ProductInfo, Template, parse_template
 
 MATCHING_FIELDS = (
     *("name", "match", "kind", "holder", "waiters"),
@@ -179,6 +175,13 @@ def _read_bool(table: Mapping[str, Any], key: str) -> bool:
     return value
 
 
+def _read_choice[E: enum.Enum](table: Mapping[str, Any], key: str, allowed: Iterable[E]) -> E:
+    by_value = {choice.value: choice for choice in allowed}
+    if not isinstance(table[key], str) or table[key] not in by_value:
+        _reject(key, f"must be one of {', '.join(by_value)}")
+    return by_value[table[key]]
+
+
 def _read_name(table: Mapping[str, Any]) -> str:
     if "name" not in table:
         _reject(None, "each [[recipe]] needs a name")
@@ -189,22 +192,18 @@ def _read_name(table: Mapping[str, Any]) -> str:
 
 
 def _read_kind(table: Mapping[str, Any], allowed_kinds: tuple[Kind, ...]) -> Kind:
-    by_value = {kind.value: kind for kind in allowed_kinds}
     if "kind" not in table:
-        _reject(None, f"each [[recipe]] needs a kind: one of {', '.join(by_value)}")
-    if not isinstance(table["kind"], str) or table["kind"] not in by_value:
-        _reject("kind", f"must be one of {', '.join(by_value)}")
-    return by_value[table["kind"]]
+        names = ", ".join(kind.value for kind in allowed_kinds)
+        _reject(None, f"each [[recipe]] needs a kind: one of {names}")
+    return _read_choice(table, "kind", allowed_kinds)
 
 
 def _read_renewal(table: Mapping[str, Any]) -> Renewal:
     if "renewed" not in table:
         return Renewal.USUAL
-    by_value = {renewal.value: renewal for renewal in (Renewal.RARE, Renewal.NEVER)}
-    raw = table["renewed"]
-    if not isinstance(raw, str) or raw not in by_value:
-        _reject("renewed", f"must be {' or '.join(by_value)}. Omit it for a normal keepalive")
-    return by_value[raw]
+    if table["renewed"] not in (Renewal.RARE.value, Renewal.NEVER.value):
+        _reject("renewed", "must be rarely or never. Omit it for a normal keepalive")
+    return Renewal(table["renewed"])
 
 
 def _read_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> ProductInfo | None:
@@ -234,7 +233,7 @@ def _read_template(table: Mapping[str, Any], key: str, pattern: KeyPattern) -> T
         return Template(("",))
     try:
         return parse_template(_read_string(table, key), pattern.names)
-    except TemplateError as error:
+    except PatternError as error:
         raise DeclarationError(key, str(error)) from error
 
 
@@ -260,11 +259,7 @@ def _read_holder_rule(
     has_queue = _has_queue(pattern)
     holder = HolderRule.ONLY_KEY
     if "holder" in table:
-        by_value = {rule.value: rule for rule in allowed_holders}
-        raw = table["holder"]
-        if not isinstance(raw, str) or raw not in by_value:
-            _reject("holder", f"must be one of {', '.join(by_value)}")
-        holder = by_value[raw]
+        holder = _read_choice(table, "holder", allowed_holders)
     elif has_queue and kind in CONTENDED_KINDS:
         holder = HolderRule.LOWEST_CREATE_REVISION
     if holder is not HolderRule.ONLY_KEY:
@@ -322,10 +317,7 @@ def _read_conditions(table: Mapping[str, Any], pattern: KeyPattern) -> tuple[Con
     if lease := pattern.placeholder(LEASE):
         conditions.append(OwnLease(lease.type))
     if "value" in table:
-        forms = {form.value: form for form in ValueForm}
-        if not isinstance(table["value"], str) or table["value"] not in forms:
-            _reject("value", f"must be one of {', '.join(forms)}")
-        conditions.append(ValueIs(forms[table["value"]]))
+        conditions.append(ValueIs(_read_choice(table, "value", ValueForm)))
     if "value_begins" in table:
         conditions.append(ValueBegins(_read_strings(table, "value_begins")))
     if "json_fields" in table:

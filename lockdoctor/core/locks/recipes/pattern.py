@@ -1,7 +1,7 @@
 """Parse and match a recipe's key pattern, such as `/jobs/{lock}/{lease:hex}`."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache
 
 from msgspec import Struct
@@ -54,13 +54,13 @@ with, so these are stricter: they rely on etcd's IDs being large numbers.
 _LOST_LEASE = {form: re.compile(text.encode()) for form, text in _LOST_LEASE_TYPES.items()}
 _LEASE_FORMATS = {"hex": b"%x", "padded": b"%016x", "dec": b"%d"}
 
-_PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
+PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _ALTERNATIVES = re.compile(r"[^{}/:|]+(\|[^{}/:|]+)+")
 
 
 class PatternError(ValueError):
-    """A pattern is invalid. The message is one sentence, worded to follow the field's name."""
+    """A pattern or template is invalid. The message is one sentence, to follow the field's name."""
 
 
 class Placeholder(Struct, frozen=True):
@@ -176,31 +176,24 @@ def looks_like_lease_id(text: bytes, form: str) -> bool:
     return _LOST_LEASE[form].fullmatch(text) is not None
 
 
-def _split_pattern(text: str) -> list[str | Placeholder]:
+def _split_pattern(text: str) -> Iterator[str | Placeholder]:
     """Split a pattern into literal text and placeholders."""
     if not text:
         raise PatternError(
             "must not be empty. Describe the whole key, like /jobs/{lock}/{lease:hex}"
         )
-    parts: list[str | Placeholder] = []
-    end = 0
-    for match in _PLACEHOLDER.finditer(text):
-        _append_literal(parts, text[end : match.start()])
-        parts.append(_parse_placeholder(match[1]))
-        end = match.end()
-    _append_literal(parts, text[end:])
-    return parts
-
-
-def _append_literal(parts: list[str | Placeholder], text: str) -> None:
-    if "{" in text or "}" in text:
-        raise PatternError("unmatched brace. A placeholder is {name} or {name:type}")
-    if "*" in text:
-        raise PatternError(
-            "* is not a wildcard here. Use {name} for one path segment, or {name:path} for several"
-        )
-    if text:
-        parts.append(text)
+    for index, part in enumerate(PLACEHOLDER.split(text)):
+        if index % 2:  # literal text and placeholders alternate
+            yield _parse_placeholder(part)
+        elif "{" in part or "}" in part:
+            raise PatternError("unmatched brace. A placeholder is {name} or {name:type}")
+        elif "*" in part:
+            raise PatternError(
+                "* is not a wildcard here. Use {name} for one path segment, or {name:path} for"
+                " several"
+            )
+        elif part:
+            yield part
 
 
 def _parse_placeholder(inside: str) -> Placeholder:

@@ -7,12 +7,10 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.locks.recipes.pattern import ROOT
+from lockdoctor.core.locks.recipes.pattern import PLACEHOLDER, ROOT, PatternError
 from lockdoctor.core.locks.recipes.values import parse_json_members
 
 _VALUE = "value"
-
-_TEMPLATE_PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 
 
 class ProductKey(NamedTuple):
@@ -34,10 +32,6 @@ class ProductKey(NamedTuple):
     """Whether this key says that automatic failover is turned off."""
     leader_command: str = ""
     """The product's own command for finding its leader."""
-
-
-class TemplateError(ValueError):
-    """A template is invalid. The message is one sentence."""
 
 
 class Template(Struct, frozen=True):
@@ -100,15 +94,15 @@ def parse_template(text: str, placeholders: list[str]) -> Template:
     Parse a template that may refer to the value and to the pattern's `placeholders`.
 
     Raises:
-        TemplateError: It refers to anything else, or has an unmatched brace.
+        PatternError: It refers to anything else, or has an unmatched brace.
     """
-    parts = tuple(_TEMPLATE_PLACEHOLDER.split(text))
+    parts = tuple(PLACEHOLDER.split(text))
     for name in parts[1::2]:
         if name not in placeholders and name.partition(".")[0] != _VALUE:
             known = ", ".join(f"{{{part}}}" for part in (*placeholders, _VALUE))
-            raise TemplateError(f"{{{name}}} is not in the match. Use one of {known}")
+            raise PatternError(f"{{{name}}} is not in the match. Use one of {known}")
     if any(brace in text for text in parts[::2] for brace in "{}"):
-        raise TemplateError("unmatched brace. Write {name} for a part of the key")
+        raise PatternError("unmatched brace. Write {name} for a part of the key")
     return Template(parts)
 
 

@@ -12,8 +12,8 @@ from lockdoctor.core.locks.grouping import (
 )
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.pattern import parse_pattern
-from lockdoctor.core.locks.recipes.product import TemplateError, parse_template
+from lockdoctor.core.locks.recipes.pattern import PatternError, parse_pattern
+from lockdoctor.core.locks.recipes.product import parse_template
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from tests.support.factories.reports import a_key
 
@@ -93,5 +93,5 @@ def test_template_is_filled_from_key_or_empty_if_field_is_missing(
 
 @pytest.mark.parametrize("template", ["{scope}", "{name", "}{name}"])
 def test_invalid_template_is_rejected(template: str) -> None:
-    with pytest.raises(TemplateError):
+    with pytest.raises(PatternError):
         parse_template(template, ["name"])
