@@ -81,14 +81,14 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
     key = lock.lock.holder
     if key is None or not list_traced_leases(finding):
         return []
-    if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
+    if clients := list_lease_holders(report, key.lease_id):
         first, *others = (
             _name_holder(client, is_by_replies=client.only_receives([key.lease_id]))
             for client in clients[:MAX_LISTED]
         )
         if waiters := describe_own_waiters(lock, report):
             first = first._replace(text=f"{first.text}; {waiters}")
-        return [first, *others, *holder_log_lines(report, key.lease_id)]
+        return [first, *others, *log_lines(client.local for client in clients if client.local)]
     if has_exited(lock, report):
         # The history stores process names only for holders. If this client was still a waiter when
         # it was found, its name is unknown.
@@ -130,10 +130,9 @@ def has_candidates(finding: Finding, report: Report) -> bool:
     return bool(list_candidates(report, list_traced_leases(finding)))
 
 
-def holder_log_lines(report: Report, lease_id: LeaseId) -> list[HolderLine]:
-    """Return the Log lines of the processes that this run found to hold a lease."""
-    processes = (client.local for client in merge_clients(report) if lease_id in client.leases)
-    return log_lines(filter(None, processes))
+def list_lease_holders(report: Report, lease_id: LeaseId) -> list[Client]:
+    """Return the processes that this run found to hold a lease."""
+    return [client for client in merge_clients(report) if lease_id in client.leases]
 
 
 def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:
@@ -145,8 +144,7 @@ def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:
 def find_holding_client(lock: LockReport, report: Report) -> Client | None:
     """Return the process that this run found to hold a lock, if any."""
     key = None if lock.is_released else lock.lock.holder
-    clients = merge_clients(report) if key else ()
-    return next((client for client in clients if key and key.lease_id in client.leases), None)
+    return next(iter(list_lease_holders(report, key.lease_id)), None) if key else None
 
 
 def count_waiters_in_holder_process(lock: LockReport, report: Report) -> int:
@@ -182,14 +180,7 @@ def is_holder_known(finding: Finding, report: Report) -> bool:
     if lock is None:
         return any(line.label == HOLDER for line in _keyless_owner_lines(finding, report))
     lease_id = lock.lock.holder.lease_id if lock.lock.holder else NO_LEASE
-    return lease_id in report.seen_holders or name_lease_holder(report, lease_id) is not None
-
-
-def name_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
-    """Name the process that keeps a lease alive, as in "orders (pid 4711)"; None if unknown."""
-    return next(
-        (client.name for client in merge_clients(report) if lease_id in client.leases), None
-    )
+    return lease_id in report.seen_holders or bool(list_lease_holders(report, lease_id))
 
 
 def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:

@@ -22,7 +22,7 @@ from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     is_holder_known,
-    name_lease_holder,
+    list_lease_holders,
 )
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.processes.awaited_replies import find_awaited_replies
@@ -88,7 +88,7 @@ def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
 
     name = "orders (pid 3, user app, container 3f9ba2af2190)"
     assert lines(report) == [("Holder", name), ("Leases", f"{name} keeps 4 keyless leases alive.")]
-    assert name_lease_holder(report, waiting) == "orders (pid 1)"
+    assert [client.name for client in list_lease_holders(report, waiting)] == ["orders (pid 1)"]
     assert {HELD, waiting, *KEYLESS} <= find_live_leases(report)
     assert [fact.pid for fact in report.findings[0].evidence if isinstance(fact, KeptAliveBy)] == [
         3
@@ -296,9 +296,9 @@ def test_grpc_proxy_is_never_the_holder():
     proxy = process(2, HELD, program="etcd", is_proxy=True)
     alone, with_client = with_local(proxy), with_local(process(1, HELD), proxy)
 
-    assert (name_lease_holder(alone, HELD), is_known(alone)) == (None, False)
+    assert (list_lease_holders(alone, HELD), is_known(alone)) == ([], False)
     assert "gRPC proxy (pid 2), or the proxy itself" in lines(alone)[0][1]
-    assert name_lease_holder(with_client, HELD) == "orders (pid 1)"
+    assert [client.name for client in list_lease_holders(with_client, HELD)] == ["orders (pid 1)"]
     assert "proxy" not in str(lines(with_client))
 
 
