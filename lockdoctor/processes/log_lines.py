@@ -2,7 +2,9 @@
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from io import StringIO
 
 MAX_JOINED_CHARS = 1 << 20
 """The longest line that is reassembled from parts, in characters."""
@@ -28,20 +30,17 @@ def unwrap_log_lines(lines: Iterable[str]) -> Iterator[str]:
     Plain prefixes such as timestamps stay. There are too many kinds to list, so the parsers
     ignore whatever precedes the text that they look for.
     """
-    parts: dict[str, list[str]] = {}
-    sizes: dict[str, int] = {}
+    parts: dict[str, StringIO] = defaultdict(StringIO)
     for line in lines:
         stream, text, is_partial = _parse_record(line)
-        if is_partial and sizes.get(stream, 0) < MAX_JOINED_CHARS:
-            parts.setdefault(stream, []).append(text)
-            sizes[stream] = sizes.get(stream, 0) + len(text)
+        if is_partial and parts[stream].tell() < MAX_JOINED_CHARS:
+            parts[stream].write(text)
             continue
         if stream in parts:
-            text = "".join((*parts.pop(stream), text))
-            del sizes[stream]
+            text = parts.pop(stream).getvalue() + text
         yield from _clean(text)
     for rest in parts.values():
-        yield from _clean("".join(rest))
+        yield from _clean(rest.getvalue())
 
 
 def _parse_record(line: str) -> tuple[str, str, bool]:

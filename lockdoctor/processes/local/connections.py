@@ -82,7 +82,8 @@ def find_clients(
         if more <= found:
             break
         found |= more
-    direct = _collect_pids(found)
+    direct_sockets = _collect_sockets(found)
+    direct = frozenset(direct_sockets)
     indirect: dict[int, frozenset[int]] = defaultdict(frozenset)
     for client, server in peers.items():
         for pid in server.pids & direct:
@@ -91,14 +92,14 @@ def find_clients(
     unknown = (
         client for client in outgoing if client not in peers and not client.remote.ip.is_loopback
     )
-    same_port = [client for client in unknown if client.remote.port in ports]
+    same_port = _collect_sockets(client for client in unknown if client.remote.port in ports)
     return ClusterClients(
         direct=direct,
         indirect=dict(indirect),
-        same_port=_collect_pids(same_port) - direct,
+        same_port=frozenset(same_port) - direct,
         servers=frozenset(serving),
         unowned_count=sum(client.is_own_network and not client.pids for client in found),
-        sockets=_collect_sockets(same_port) | _collect_sockets(found),
+        sockets=same_port | direct_sockets,
     )
 
 
@@ -108,10 +109,6 @@ def _collect_sockets(connections: Iterable[Connection]) -> dict[int, set[Socket]
         for pid in connection.pids:
             sockets.setdefault(pid, set()).add(connection.local)
     return sockets
-
-
-def _collect_pids(connections: Iterable[Connection]) -> frozenset[int]:
-    return frozenset(pid for connection in connections for pid in connection.pids)
 
 
 def _match_ends(connections: Sequence[Connection]) -> dict[Connection, Connection]:
