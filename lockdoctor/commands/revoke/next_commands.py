@@ -18,6 +18,7 @@ from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import to_flag
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.core.write_policy import reasons
@@ -41,35 +42,24 @@ MAX_NAMED_KEYS = 10
 
 _DEFAULTS = RevokeFlags()
 
-_FLAG_NAMES = {
-    "sessions": "--sessions",
-    "verdict": "--verdict",
-    "min_held_s": "--min-held",
-    "max_targets": "--max",
-    "how": "--how",
-    "quarantine_s": "--quarantine-for",
-    "force": "--force",
-    "outside_keys": "--include-outside-keys",
-    "max_keys": "--max-keys",
-    "whole_prefix": "--whole-prefix",
-    "dry_run": "--dry-run",
-    "plan": "--plan",
-    "verify_s": "--verify",
-    "pause_s": "--pause",
-    "continue_on_error": "--continue-on-error",
-    "window_s": "--window",
-    "timeout_s": "--timeout",
-    "quiet": "--quiet",
-    "history": "--history",
-    "no_history": "--no-history",
-    "pid": "--pid",
-    "local": "--local",
-}
+_REPEATED_FIELDS = (
+    *("sessions", "verdict", "min_held_s", "max_targets", "how", "quarantine_s"),
+    *("force", "outside_keys", "max_keys", "whole_prefix"),
+    *("dry_run", "plan", "verify_s", "pause_s", "continue_on_error"),
+    *("window_s", "timeout_s", "quiet", "history", "no_history", "pid", "local"),
+)
 """
-Maps fields of RevokeFlags to the flags that suggestions repeat.
+The fields of RevokeFlags that suggestions repeat.
 
 The connection, journal and limit flags are not listed, because `UserFlags` has them.
 """
+
+_IRREGULAR_FLAGS = {
+    "max_targets": "--max",
+    "quarantine_s": "--quarantine-for",
+    "outside_keys": "--include-outside-keys",
+}
+"""The flags that are not named after their field."""
 
 _HISTORY_FLAGS = ("--history", "--no-history")
 _EXECUTION_FLAGS = ("--verify", "--pause", "--continue-on-error", *_HISTORY_FLAGS)
@@ -129,7 +119,7 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""
-        return self._repeat_with({"--max": total})
+        return self._build_revoke({"--max": total}, list(map(os.fsencode, self.flags.target)))
 
     def end_session(self, name: bytes) -> str | None:
         """Return the command that asks to end a lock's session; None if it cannot be named."""
@@ -210,10 +200,6 @@ class RevokeSuggestions(Struct, frozen=True):
     def _names_targets(self) -> bool:
         return bool(self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags))
 
-    def _repeat_with(self, changes: Flags) -> str:
-        """Return this run's `revoke` command, for the same targets, with some flags changed."""
-        return self._build_revoke(changes, list(map(os.fsencode, self.flags.target)))
-
     def _build_revoke(
         self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0
     ) -> str:
@@ -236,10 +222,10 @@ class RevokeSuggestions(Struct, frozen=True):
     def _flags_to_repeat(self) -> dict[str, FlagValue]:
         """Return the flags to repeat in a suggestion: those that differ from their defaults."""
         repeated: dict[str, FlagValue] = {"--lock-key": parse_lock_keys(self.flags)}
-        for field, flag in _FLAG_NAMES.items():
+        for field in _REPEATED_FIELDS:
             value = getattr(self.flags, field)
             if value != getattr(_DEFAULTS, field):
-                repeated[flag] = _format_flag_value(value)
+                repeated[_IRREGULAR_FLAGS.get(field) or to_flag(field)] = _format_flag_value(value)
         return repeated
 
 
