@@ -115,9 +115,9 @@ def _explain_recipe(recipe: LockRecipe, key: LockKey, matched: LockRecipe) -> Re
     """Work out why a recipe does or does not apply to a key, given the one that did match."""
     if recipe is matched:
         return RecipeResult(recipe, MatchOutcome.TAKES)
-    if recipe.match.split(key.key) is None:
+    if (match := recipe.match.split(key.key)) is None:
         return RecipeResult(recipe, MatchOutcome.PATTERN)
-    if unmet := tuple(recipe.unmet_conditions(key)):
+    if unmet := tuple(rule for rule in recipe.conditions if not rule.is_met(key, match)):
         return RecipeResult(recipe, MatchOutcome.CONDITION, unmet)
     if recipe.beside and not matched.beside:
         return RecipeResult(recipe, MatchOutcome.CONDITION, (recipe.beside,))

@@ -32,14 +32,10 @@ class Recipe:
     """Go's RWMutex: held by any number of readers, or by one writer."""
     VITESS: ClassVar[Recipe]
     """Vitess locks: a directory of keys that end in their lease ID, in decimal."""
-    PATRONI: ClassVar[Recipe]
-    """Patroni's leader key, next to its member keys."""
     PYTHON_ETCD3: ClassVar[Recipe]
     """python-etcd3's Lock: one key whose value is a 16-byte uuid1. Waiters write no key."""
     SINGLE_KEY: ClassVar[Recipe]
     """A lock that is one leased key, as written by etcd3gw, OpenStack tooz or Node's etcd3."""
-    REGISTRATION: ClassVar[Recipe]
-    """A service registration in an unambiguous format, such as go-zero's or Milvus's."""
     LEASED_KEY: ClassVar[Recipe]
     """A leased key that matches no lock recipe. It could be a lock or a registration."""
     UNLEASED_KEY: ClassVar[Recipe]
@@ -61,10 +57,8 @@ Recipe.GO_MUTEX = Recipe("mutex")
 Recipe.GO_ELECTION = Recipe("election")
 Recipe.RW_MUTEX = Recipe("rw-mutex")
 Recipe.VITESS = Recipe("vitess")
-Recipe.PATRONI = Recipe("patroni")
 Recipe.PYTHON_ETCD3 = Recipe("python-etcd3")
 Recipe.SINGLE_KEY = Recipe("single-key")
-Recipe.REGISTRATION = Recipe("registration")
 Recipe.LEASED_KEY = Recipe("leased-key")
 Recipe.UNLEASED_KEY = Recipe("key-without-lease")
 

@@ -185,7 +185,7 @@ def test_leaseless_patroni_leader_can_be_released() -> None:
         )
 
         assert [approved_hold.lock.recipe for approved_hold in plan.targets[0].approved_holds] == [
-            Recipe.PATRONI
+            Recipe("patroni")
         ]
         assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.keys == {b"/l/pg/config", b"/l/pg/members/node-b"}

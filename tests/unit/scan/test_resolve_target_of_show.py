@@ -158,7 +158,7 @@ def test_patroni_leader_is_recognized_by_neighboring_member_keys(*, by_lease: bo
     _, report = shown(named, change=patroni)
     (leader,) = report.all_locks
 
-    assert (leader.lock.recipe, leader.lock.kind) == (Recipe.PATRONI, Kind.ELECTION)
+    assert (leader.lock.recipe, leader.lock.kind) == (Recipe("patroni"), Kind.ELECTION)
     assert leader.verdict.kind is VerdictKind.HEALTHY
 
 

@@ -1,7 +1,7 @@
 """`LockRecipe`: how one client library or product lays out a lock as keys."""
 
 import enum
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -106,18 +106,6 @@ class LockRecipe:
         if not self.has_queue:
             return key.key
         return key.key[: match.end(LOCK)]
-
-    def may_match_unleased(self, key: bytes) -> bool:
-        """Return whether a key without a lease could match this recipe, judging by its name."""
-        return self.match.regex_without_lease.fullmatch(key) is not None
-
-    def unmet_conditions(self, key: LockKey) -> Iterator[Condition]:
-        """Yield the conditions that a key fails. Yield nothing if its name does not match."""
-        match = self.match.split(key.key)
-        if match is not None:
-            yield from (
-                condition for condition in self.conditions if not condition.is_met(key, match)
-            )
 
     def directory_of(self, key: bytes) -> bytes | None:
         """Return the prefix that a key shares with its neighbors, or None if it does not match."""

@@ -54,7 +54,8 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
     def may_match_unleased(self, key: bytes) -> bool:
         """Return whether a key with this name and no lease could be more than plain data."""
         return any(
-            recipe.may_match_unleased(key) for recipe in self._unleased_candidates.for_key(key)
+            recipe.match.regex_without_lease.fullmatch(key)
+            for recipe in self._unleased_candidates.for_key(key)
         )
 
     def definition_of(self, recipe: Recipe) -> LockRecipe:

@@ -339,7 +339,7 @@ def test_patroni_keys_are_classified_together(lease: int) -> None:
 
     election = KnownKind(Kind.ELECTION, Basis.LAYOUT)
     assert kinds.pop(b"leader") == election
-    assert by_name[b"/service/pg/leader"].recipe is Recipe.PATRONI
+    assert by_name[b"/service/pg/leader"].recipe is Recipe("patroni")
     members = {kinds.pop(b"members/node-a"), kinds.pop(b"members/node-b")}
     assert members == {KnownKind(Kind.REGISTRATION, Basis.LAYOUT)}
     assert set(kinds.values()) == {KnownKind(Kind.DATA, Basis.LAYOUT)}
@@ -355,7 +355,7 @@ def test_patroni_leader_is_recognized_from_config_key_alone() -> None:
         if lock.name.endswith(b"leader")
     )
 
-    assert (leader.recipe, leader.kind) == (Recipe.PATRONI, Kind.ELECTION)
+    assert (leader.recipe, leader.kind) == (Recipe("patroni"), Kind.ELECTION)
 
 
 @pytest.mark.parametrize("lease", [7, NO_LEASE], ids=["leased", "without a lease"])
@@ -365,7 +365,7 @@ def test_patroni_leader_queue_matches_claim_of_its_key(lease: int) -> None:
     leader = next(
         lock
         for lock in group_into_locks(list(keys.values()), b"/", Policy())
-        if lock.recipe is Recipe.PATRONI
+        if lock.recipe is Recipe("patroni")
     )
 
     assert queue_of(leader) == queue_of_key(keys[b"leader"])

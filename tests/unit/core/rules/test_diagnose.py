@@ -316,7 +316,7 @@ def test_plain_key_without_a_lease_is_eternal_only_if_configured_as_a_lock() -> 
 
 @pytest.mark.parametrize(
     "recipe",
-    [Recipe.GO_ELECTION, Recipe("node-election"), Recipe("vitess-election"), Recipe.PATRONI],
+    [Recipe.GO_ELECTION, Recipe("node-election"), Recipe("vitess-election"), Recipe("patroni")],
 )
 @pytest.mark.parametrize("waiters", [(), (WAITER,)])
 def test_leader_key_without_a_lease_is_eternal_and_critical(

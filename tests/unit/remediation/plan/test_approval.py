@@ -126,7 +126,7 @@ def test_single_key_lock_is_matched_even_if_its_recipe_changed(
     """A new lease or sibling key can change the recipe. A queue with that name is another lock."""
     key = a_key(b"/my-lock/x")
     hold = an_approved_hold(b"/my-lock/x", hold=key)
-    hold = replace(hold, lock=hold.lock._replace(recipe=Recipe.PATRONI))
+    hold = replace(hold, lock=hold.lock._replace(recipe=Recipe("patroni")))
     lock: Lock = a_lock(b"/my-lock/x", holder=a_key(holder), recipe=Recipe.SINGLE_KEY)
     state = now(lease=a_lease_sample(attached_keys=(key.key,)), keys={key.key: key}, locks=[lock])
 

@@ -238,7 +238,9 @@ def test_alarm_refuses_actions_that_etcd_would_reject(alarm: str | None, action:
 def a_leader(name: bytes = b"/service/pg/leader", **fields: Any) -> Lock:
     """Return a Patroni leader key."""
     key = a_key(name, value=b"pg1", **fields)
-    return a_lock(name, holder=key, recipe=Recipe.PATRONI, kind=Kind.ELECTION, has_fixed_kind=True)
+    return a_lock(
+        name, holder=key, recipe=Recipe("patroni"), kind=Kind.ELECTION, has_fixed_kind=True
+    )
 
 
 def test_prefix_never_selects_leader_keys_of_known_products() -> None:
