@@ -67,20 +67,17 @@ def group_unknown_keys(locks: Iterable[LockReport]) -> tuple[UnknownGroup, ...]:
     keys = [key for lock in expand_locks(filter(is_unknown_kind, locks)) for key in lock.contenders]
     keys_per_lease = Counter(key.lease_id for key in keys if key.lease_id != NO_LEASE)
     # A group is (lease, b"") for keys that share a lease, and (None, directory) for the others.
-    counts: Counter[tuple[LeaseId | None, bytes]] = Counter()
-    first_keys: dict[tuple[LeaseId | None, bytes], bytes] = {}
+    names: dict[tuple[LeaseId | None, bytes], list[bytes]] = defaultdict(list)
     for key in keys:
         if keys_per_lease[key.lease_id] > 1:
-            group: tuple[LeaseId | None, bytes] = (key.lease_id, b"")
+            names[key.lease_id, b""].append(key.key)
         else:
-            group = (None, directory_of(key.key))
-        counts[group] += 1
-        first_keys[group] = min(first_keys.get(group, key.key), key.key)
-    largest_first = sorted(counts, key=lambda group: (-counts[group], first_keys[group]))
-    return tuple(
-        UnknownGroup(group[0], directory_of(first_keys[group]), counts[group], first_keys[group])
-        for group in largest_first
+            names[None, directory_of(key.key)].append(key.key)
+    groups = (
+        UnknownGroup(lease_id, directory_of(min(own)), len(own), min(own))
+        for (lease_id, _), own in names.items()
     )
+    return tuple(sorted(groups, key=lambda group: (-group.key_count, group.first_key)))
 
 
 def count_leased_keys(locks: Iterable[LockReport]) -> Counter[bytes]:

@@ -94,9 +94,6 @@ def _notes_from_json(fields: dict[str, Any]) -> Iterator[OwnerNote]:
 
 
 def _notes_from_text(value: bytes) -> list[OwnerNote]:
-    try:
-        text = value.decode("utf-8")
-    except UnicodeDecodeError:
-        return []
+    text = value.decode("utf-8", "surrogateescape")  # an invalid byte is then not printable
     is_shown = len(text) <= MAX_NOTE_CHARS and text.isprintable()
     return [OwnerNote(NoteKind.TEXT, text)] if is_shown else []

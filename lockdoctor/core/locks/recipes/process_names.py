@@ -56,11 +56,8 @@ def identifies_process(value: bytes) -> bool:
 
 
 def _is_process_name(value: bytes) -> bool:
-    try:
-        text = value.decode("ascii").strip()
-    except UnicodeDecodeError:
-        return False
-    if len(text) > MAX_NAME_BYTES:
+    text = value.decode("latin-1").strip()
+    if not value.isascii() or len(text) > MAX_NAME_BYTES:
         return False
     parts = re.split(r"[_/ ]", text)  # client-go names a candidate <host>_<uuid>
     return bool(_PROCESS.fullmatch(text)) or any(parse_uuid(part.encode()) for part in parts)

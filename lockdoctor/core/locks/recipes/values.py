@@ -60,9 +60,8 @@ def parse_uuid(value: bytes) -> uuid.UUID | None:
         parsed = uuid.UUID(bytes=value)
     except ValueError:
         return None
-    # Any 16 bytes parse as a UUID, so check the variant and version bits too.
-    is_rfc_4122 = parsed.version is not None and parsed.variant == uuid.RFC_4122
-    return parsed if is_rfc_4122 else None
+    # Any 16 bytes parse as a UUID, so check the variant bits too.
+    return parsed if parsed.variant == uuid.RFC_4122 else None
 
 
 def parse_base64_uuid(value: bytes) -> uuid.UUID | None:
