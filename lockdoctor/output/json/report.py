@@ -74,9 +74,7 @@ def report_fields(report: Report) -> Json:
         "local_processes": map(local_process_json, report.local_processes or ()),
         "blocking": map(_blocked_lock_json, report.blocking),
         "unseen": map(_coverage_gap_json, report.coverage_gaps),
-        "instances": map(
-            _instance_json, zip(report.instances, describe_instances(report), strict=True)
-        ),
+        "instances": map(_instance_json, report.instances, describe_instances(report), strict=True),
         "changes": map(change_json, report.changes),
         "notes": map(note_text, report.notes),
     }
@@ -91,9 +89,8 @@ def _unknown_group_json(group: UnknownGroup) -> Json:
     }
 
 
-def _instance_json(instance_and_row: tuple[Instance, tuple[str, str]]) -> Json:
+def _instance_json(instance: Instance, row: tuple[str, str]) -> Json:
     """Convert a cluster map entry, paired with its (name, description) text, to JSON."""
-    instance, row = instance_and_row
     return {
         "product": scalar_json(instance.product or None),
         **text_and_base64("instance", instance.name),

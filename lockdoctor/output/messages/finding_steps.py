@@ -110,7 +110,7 @@ def list_cycle_steps(locks: Sequence[LockReport], cycle: CyclePart, report: Repo
         # which `init` must not ask about.
         scanned, user_flags = sorted(set(cycle.locks.values())), report.user_flags
         command = commands.init_command(scanned, user_flags.for_several_locks())
-        steps.append(Step("If one is healthy", command, "asks about each", purpose=Purpose.DECLARE))
+        steps.append(Step("If one is healthy", command, "asks about each"))
     return [step for step in steps if step and is_short(step)]
 
 
@@ -269,7 +269,7 @@ def healthy_step(finding: Finding, report: Report) -> Step | None:
     if finding.lock is None:
         return None
     command = commands.init_command([commands.lock_prefix(finding.lock.lock)], report.user_flags)
-    return Step("If it is healthy", command, "to stop its warning", purpose=Purpose.DECLARE)
+    return Step("If it is healthy", command, "to stop its warning")
 
 
 def _give_own_limit(finding: Finding, report: Report) -> Step | None:

@@ -71,7 +71,7 @@ def _build_steps(groups: Sequence[Group], report: Report) -> list[Step]:
     steps = [*look, ask_about_each(report.flagged_locks, report, prefixes), *sessions]
     if any(_may_be_healthy(lock, group.situation) for group in groups for lock in group.locks):
         command = commands.init_command(prefixes, report.user_flags.for_several_locks())
-        steps.append(Step("Declare healthy holds", command, "asks", purpose=Purpose.DECLARE))
+        steps.append(Step("Declare healthy holds", command, "asks"))
     return list(filter(None, steps))
 
 

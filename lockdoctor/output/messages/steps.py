@@ -21,8 +21,6 @@ class Purpose(enum.Enum):
     """What a step is for. Code selects steps by this, since a label is only wording."""
 
     REVOKE = enum.auto()
-    DECLARE = enum.auto()
-    """Run `init`, in case the lock is healthy."""
     INSPECT = enum.auto()
     """Run `show` on the finding's own lock."""
     TRACE_SESSIONS = enum.auto()

@@ -161,35 +161,24 @@ class StepList(Struct, frozen=True):
         if not self.steps:
             return
         yield Segment.line()
-        label_width = max(map(_measure_label, self.steps))
+        label_width = max(cell_len(f"{INDENT}{step.label}:") for step in self.steps) + GUTTER
         text_width = options.max_width - label_width
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
+            with_note = f"{step.command}   ({step.note})" if step.note else step.command
             if step.text:
                 paragraph = LabeledText(label.ljust(label_width), step.text)
                 # On a narrow terminal, give up the alignment to leave more room for the text.
                 if text_width < MIN_TEXT_WIDTH:
                     paragraph = LabeledText(INDENT, f"{step.label}: {step.text}")
                 yield from paragraph.__rich_console__(console, options)
-            elif _measure(step) <= text_width:
-                yield Segment(f"{set_cell_size(label, label_width)}{_join_note(step)}\n")
+            elif cell_len(with_note) <= text_width:
+                yield Segment(f"{set_cell_size(label, label_width)}{with_note}\n")
             elif max(cell_len(step.command), cell_len(f"({step.note})")) <= text_width:
                 yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
                 yield Segment(f"{' ' * label_width}({step.note})\n")
             else:
                 yield from _render_stacked(step, console, options)
-
-
-def _join_note(step: Step) -> str:
-    return f"{step.command}   ({step.note})" if step.note else step.command
-
-
-def _measure(step: Step) -> int:
-    return cell_len(_join_note(step))
-
-
-def _measure_label(step: Step) -> int:
-    return cell_len(f"{INDENT}{step.label}:") + GUTTER
 
 
 def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:

@@ -288,6 +288,7 @@ def lock_table(
     """
     statuses = [row.status_text for row in rows]
     history = history_column(rows)
+    resets = [f"{row.ttl.resets:,}" if row.ttl else EMPTY_CELL for row in rows]
     holders = Column(
         "HOLDER", [shorten_middle(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows]
     )
@@ -298,7 +299,7 @@ def lock_table(
         Column("TTL", [row.ttl_text for row in rows]),
         history,
         Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in history.cells]),
-        _count_column("RESETS", [row.ttl.resets if row.ttl else None for row in rows]),
+        Column("RESETS", resets, is_numeric=True),
         Column("HELD", [row.held_text for row in rows], is_numeric=True),
         *(
             Column(heading.upper(), [cell(row.facts) for row in rows], is_numeric)
@@ -362,12 +363,6 @@ def _display_width(text: str) -> int:
 def total_width(columns: Collection[Column]) -> int:
     """Return the width of a table with these columns."""
     return sum(column.width + GUTTER for column in columns) - GUTTER
-
-
-def _count_column(title: str, counts: Sequence[int | None]) -> Column:
-    return Column(
-        title, [EMPTY_CELL if count is None else f"{count:,}" for count in counts], is_numeric=True
-    )
 
 
 def _unless_empty(column: Column) -> list[Column]:
