@@ -177,7 +177,8 @@ class CycleFinder:
         self, lock: Lock, from_revision: int = 0, until_at: float = 0.0
     ) -> set[LeaseId]:
         """Return the sessions that queue behind a holder from a revision, until now or later."""
-        cluster, prefix, sessions = self._context.cluster, self._find_prefix(lock), set()
+        cluster, sessions = self._context.cluster, set()
+        prefix = self._context.recipes.definition_of(lock.recipe).queue_prefix(lock.name)
         now = (await cluster.read_revision(prefix)).revision
         since = max(from_revision, lock.keys[0].create_revision + 1, now - MAX_REVISIONS)
         async with contextlib.aclosing(cluster.watch(prefix, since)) as events:
@@ -189,9 +190,6 @@ class CycleFinder:
                 if has_caught_up and self._context.clock.now() >= until_at:
                     break
         return sessions
-
-    def _find_prefix(self, lock: Lock) -> bytes:
-        return self._context.recipes.definition_of(lock.recipe).queue_prefix(lock.name)
 
 
 def _select_cycle(queues: Iterable[Queue], lock: Lock) -> CycleFound | None:

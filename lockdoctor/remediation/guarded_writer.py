@@ -199,12 +199,9 @@ class GuardedWriter[T: AnyTarget]:
 
     def _build_rejected_result(self, write_result: WriteResult) -> ActionResult[T]:
         """Build the result of a write that etcd rejected with an error and did not apply."""
-        is_full = write_result.outcome is WriteOutcome.FULL
-        failure = (
-            Failure(FailureKind.FULL, write_result.error_message)
-            if is_full
-            else write_result.error_message
-        )
+        failure: FailureReason = write_result.error_message
+        if write_result.outcome is WriteOutcome.FULL:
+            failure = Failure(FailureKind.FULL, write_result.error_message)
         return self.build_result(Result.FAILED, failure=failure)
 
     async def _explain_unapplied_write(
