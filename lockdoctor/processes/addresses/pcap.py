@@ -1,7 +1,9 @@
 """Reads packets from a pcap or pcapng capture, in a file or a live pipe."""
 
+import contextlib
 import struct
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from lockdoctor.errors import ProcessReadError
@@ -44,43 +46,38 @@ def read_packets(read: Callable[[int], bytes]) -> Iterator[Packet]:
     Raises:
         ProcessReadError: The input is not a capture, or is corrupt.
     """
-    magic = read(4)
-    if magic in _PCAP_FORMATS:
-        return _read_pcap(read, *_PCAP_FORMATS[magic])
-    if magic == _PCAPNG_MAGIC:
-        return _read_pcapng(read)
-    if not magic:
-        raise ProcessReadError("it is empty")
-    raise ProcessReadError("not a packet capture. Save one with `tcpdump -w FILE`")
+    magic, read_exactly = read(4), partial(_read_exactly, read)
+    with contextlib.suppress(EOFError):
+        if magic in _PCAP_FORMATS:
+            yield from _read_pcap(read_exactly, *_PCAP_FORMATS[magic])
+        elif magic == _PCAPNG_MAGIC:
+            yield from _read_pcapng(read_exactly)
+        elif not magic:
+            raise ProcessReadError("it is empty")
+        else:
+            raise ProcessReadError("not a packet capture. Save one with `tcpdump -w FILE`")
 
 
 def _read_pcap(read: Callable[[int], bytes], order: str, unit_s: float) -> Iterator[Packet]:
     """Yield the packets of a classic pcap file whose magic number has been read."""
-    header = read(20)
-    if len(header) < 20:  # noqa: PLR2004 - the rest of the file's header
-        return
-    link = struct.unpack(f"{order}I", header[16:])[0] & 0xFFFF
-    while len(header := read(16)) == 16:  # noqa: PLR2004 - a packet's header
-        seconds, fraction, size, _ = struct.unpack(f"{order}4I", header)
-        data = read(_check_size(size))
-        if len(data) < size:
-            return
-        yield Packet(seconds + fraction * unit_s, link, data)
+    link = struct.unpack(f"{order}16xI", read(20))[0] & 0xFFFF
+    while True:
+        seconds, fraction, size, _ = struct.unpack(f"{order}4I", read(16))
+        yield Packet(seconds + fraction * unit_s, link, read(size))
 
 
 def _read_pcapng(read: Callable[[int], bytes]) -> Iterator[Packet]:
     """Yield the packets of a pcapng file whose first block type has been read."""
     order, interfaces = "<", list[tuple[int, float]]()
     block_type = _SECTION
-    while len(size := read(4)) == 4:  # noqa: PLR2004 - the length of a block
+    while True:
+        size = read(4)
         if block_type == _SECTION:
             # Each section has its own byte order and its own interfaces.
             byte_order_magic, interfaces = read(4), []
             order = ">" if byte_order_magic == b"\x1a\x2b\x3c\x4d" else "<"
         length = struct.unpack(f"{order}I", size)[0] - (12 if block_type == _SECTION else 8)
-        body = read(_check_size(length))
-        if len(body) < length:
-            return
+        body = read(length)
         if block_type == _INTERFACE and length >= 12:  # noqa: PLR2004 - its fixed part
             interfaces.append(
                 (struct.unpack(f"{order}H", body[:2])[0], _parse_time_unit(order, body[8:-4]))
@@ -90,9 +87,7 @@ def _read_pcapng(read: Callable[[int], bytes]) -> Iterator[Packet]:
             if interface < len(interfaces):
                 link, unit_s = interfaces[interface]
                 yield Packet((high << 32 | low) * unit_s, link, body[20 : 20 + captured_bytes])
-        if len(next_type := read(4)) < 4:  # noqa: PLR2004 - the type of a block
-            return
-        block_type = struct.unpack(f"{order}I", next_type)[0]
+        block_type = struct.unpack(f"{order}I", read(4))[0]
 
 
 def _parse_time_unit(order: str, options: bytes) -> float:
@@ -107,8 +102,10 @@ def _parse_time_unit(order: str, options: bytes) -> float:
     return 1e-6
 
 
-def _check_size(size: int) -> int:
-    """Return a packet or block length, or raise ProcessReadError if it is implausible."""
+def _read_exactly(read: Callable[[int], bytes], size: int) -> bytes:
+    """Read `size` bytes. Raises ProcessReadError if that is implausible, or EOFError."""
     if not 0 <= size <= CAPTURE.max_bytes:
         raise ProcessReadError("the capture is corrupt")
-    return size
+    if len(data := read(size)) < size:
+        raise EOFError
+    return data
