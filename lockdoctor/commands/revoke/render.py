@@ -1,7 +1,7 @@
 """Render the terminal output of `revoke`: the plan, results, summary, verification and undo."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from rich.console import RenderableType
@@ -45,7 +45,6 @@ from lockdoctor.output.terminal.table import (
     Column,
     NamedTable,
     list_shared_directories,
-    total_width,
 )
 from lockdoctor.remediation.cautions import (
     describe_cycle,
@@ -238,9 +237,6 @@ class _Row(NamedTuple):
 
 class _PlanTable(NamedTable, frozen=True):
     """The table of a plan. On a narrow terminal it drops columns, but never DELETES."""
-
-    def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
-        return total_width(list(columns.values())) <= width
 
     def _fit_columns(self, width: int) -> list[Column]:
         lock, *others = self._compact(width)[1].values()

@@ -1,6 +1,5 @@
 """Plain aligned tables, like kubectl's, and the lock table that every command shares."""
 
-from abc import abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -165,9 +164,9 @@ class NamedTable(PlainTable, frozen=True):
             yield from console.render(Text(f"Under {directory}:", overflow="fold"), options)
         yield from super().__rich_console__(console, options)
 
-    @abstractmethod
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
         """Return whether the names fit unshortened, together with the required columns."""
+        return total_width(columns.values()) <= width
 
     def _compact(self, width: int) -> tuple[str, dict[str, Column]]:
         """Make room for the full names. Return the directory for the caption, and the columns."""
