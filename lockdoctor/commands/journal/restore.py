@@ -30,7 +30,7 @@ from lockdoctor.remediation.bootstrap import RemediationRunner
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.messages import describe_unrecorded_outcome, list_restore_warnings
 from lockdoctor.remediation.plan.journal_entry import Entry
-from lockdoctor.remediation.plan.messages import RESTORE_SKIP_MESSAGES, format_failure
+from lockdoctor.remediation.plan.messages import format_failure
 from lockdoctor.remediation.plan.model import ActionResult, RestorePlan
 from lockdoctor.remediation.prompt import NOTHING_CHANGED, can_prompt, confirm_restore
 from lockdoctor.remediation.restore import execute_restore, plan_restore
@@ -46,7 +46,7 @@ def render_restore_plan(plan: RestorePlan, *, will_act: bool) -> Iterator[Render
     lease = "no lease" if plan.ttl_s is None else f"new {duration(plan.ttl_s)} lease"
     rows = [(key, f"restore ({lease})") for key in plan.keys]
     yield from _render_key_table(
-        [*rows, *((key, f"skip: {RESTORE_SKIP_MESSAGES[reason]}") for key, reason in plan.left)]
+        [*rows, *((key, f"skip: {reason.value}") for key, reason in plan.left)]
     )
     if not plan.keys:
         yield Text("\nNothing to restore.", style="bold")
@@ -63,7 +63,7 @@ def render_restore_result(restored: ActionResult[RestorePlan]) -> Iterator[Rende
     style = "" if restored.is_successful else RESULT_STYLES[restored.result]
     yield Text(f"Restored {share}{count(total, 'key')}{entry}.", style=style)
     for key, reason in restored.skipped[:MAX_KEYS]:
-        yield indented(f"{display_name(key.key)}: {RESTORE_SKIP_MESSAGES[reason]}")
+        yield indented(f"{display_name(key.key)}: {reason.value}")
     if len(restored.skipped) > MAX_KEYS:
         yield indented(and_more(len(restored.skipped) - MAX_KEYS, "more key"))
     if restored.failure:

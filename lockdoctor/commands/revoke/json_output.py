@@ -17,7 +17,7 @@ from lockdoctor.output.json.values import (
 )
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.journal_entry import Entry
-from lockdoctor.remediation.plan.messages import RESTORE_SKIP_MESSAGES, format_failure
+from lockdoctor.remediation.plan.messages import format_failure
 from lockdoctor.remediation.plan.model import (
     ActionResult,
     AnyTarget,
@@ -73,7 +73,7 @@ def write_restore(
 
 
 def _skipped_key_to_json(skipped: SkippedKey) -> Json:
-    return {**text_and_base64("key", skipped.key.key), "why": RESTORE_SKIP_MESSAGES[skipped.why]}
+    return {**text_and_base64("key", skipped.key.key), "why": skipped.why.value}
 
 
 def _report_to_json(report: RemediationReport) -> Json:

@@ -4,9 +4,9 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from lockdoctor.commands.serve.public_url import parse_public_url
-from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
+from lockdoctor.options.cluster import PositionalPrefixFlags
 from lockdoctor.options.parsers import option, option_group, positive_int
-from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
+from lockdoctor.options.run import LockFlags, LookupFlags
 
 
 @option_group
@@ -48,14 +48,5 @@ class AllClustersFlags:
 
 
 @option_group
-class ServeFlags(
-    LockFlags,
-    PositionalPrefixFlags,
-    AllClustersFlags,
-    ServerFlags,
-    LookupFlags,
-    HistoryFlags,
-    LimitFlags,
-    ConnectionFlags,
-):
+class ServeFlags(LockFlags, PositionalPrefixFlags, AllClustersFlags, ServerFlags, LookupFlags):
     """The options of `serve`."""

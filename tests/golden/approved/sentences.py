@@ -24,9 +24,9 @@ from lockdoctor.remediation.messages import (
     summarize_unattended,
 )
 from lockdoctor.remediation.plan.messages import (
-    RESTORE_SKIP_MESSAGES,
     format_refusal_reasons,
 )
+from lockdoctor.remediation.plan.model import RestoreSkipReason
 from tests.support.factories import commands
 from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.headlines import HEADLINES
@@ -158,7 +158,7 @@ PAGES = {
             f"{why.name}: {text}"
             for why, text in [
                 *((why, why.value) for why in TreatSkip),
-                *RESTORE_SKIP_MESSAGES.items(),
+                *((why, why.value) for why in RestoreSkipReason),
             ]
         )
     ),
