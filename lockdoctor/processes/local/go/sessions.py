@@ -355,19 +355,20 @@ def _is_message(process: GoProcess, address: int, slot: Slot) -> bool:
     """
     offset, memory, program = address - slot.start, process.memory, process.program
 
-    def has_layout(layouts: Iterable[tuple[int, int]]) -> bool:
-        return slot.has_pointers and any(at == offset and _fits(slot, size) for at, size in layouts)
+    def find_sizes(layouts: Iterable[tuple[int, int]]) -> list[int]:
+        return [size for at, size in layouts if at == offset and _fits(slot, size)]
 
-    is_reply = has_layout(program.keepalive_replies)
-    is_request = slot.state is SlotState.NEW and has_layout(program.keepalive_requests)
-    if not (is_reply or is_request):
+    replies = find_sizes(program.keepalive_replies)
+    requests = find_sizes(program.keepalive_requests) if slot.state is SlotState.NEW else []
+    if not (slot.has_pointers and (replies or requests)):
         return False
-    words, index = memory.read_words(slot.start, slot.size_bytes), offset // WORD_BYTES
+    # The rest of the slot is padding, which Go does not clear since 1.24.
+    words, index = memory.read_words(slot.start, max(replies + requests)), offset // WORD_BYTES
     before, after = words[:index], words[index + 1 :]
     # Since client 3.7, a request starts with a pointer of protobuf's, and ends with its size.
-    if is_request and not any(after[:-1]) and bool(before) <= after[-1] <= _MAX_REQUEST_BYTES:
+    if requests and not any(after[:-1]) and bool(before) <= after[-1] <= _MAX_REQUEST_BYTES:
         return True
-    if not (is_reply and after[0]) or any(after[1:]):  # only the TTL follows
+    if not (replies and after[0]) or any(after[1:]):  # only the TTL follows
         return False
     # The cluster and member IDs are hashes, so they are larger than any pointer.
     is_header = sum(word >= 1 << 48 for word in memory.read_words(before[-1], 3 * WORD_BYTES)) > 1
@@ -376,7 +377,7 @@ def _is_message(process: GoProcess, address: int, slot: Slot) -> bool:
 
 def _is_leftover(process: GoProcess, address: int, slot: Slot) -> bool:
     """Return whether an ID in a new object is in etcd's reply to a waiter, or may be padding."""
-    # Since 1.24, Go does not clear the end of a slot, which often has an old keepalive's reply.
+    # Padding often has an old keepalive's reply.
     is_padding = slot.start + slot.size_bytes - address <= _MAX_PADDING_BYTES
     # In the KeyValue of a mutex, two equal revisions, version 1 and no value precede the lease.
     created, modified, *rest = process.memory.read_words(address - 6 * WORD_BYTES, 6 * WORD_BYTES)

@@ -287,6 +287,7 @@ def test_id_does_not_count_in_a_reply_that_came_after_the_last_collection(
     ("version", "words", "slot", "state"),
     [
         pytest.param(21, (LEASE, 0, 0, 0, 0, 0), NEW, DROPPED, id="request of client 3.5"),
+        pytest.param(21, (LEASE, 0, 0, 0, 0, HEAP), NEW, DROPPED, id="the same, with padding"),
         pytest.param(27, (HEAP, LEASE, 0, 0, 0, 11), NEW, DROPPED, id="request of client 3.7"),
         pytest.param(21, (LEASE, 0, 0, 0, 0, 0), SURVIVOR, ID_KEPT, id="standby of that shape"),
         pytest.param(27, (HEAP, LEASE, 0, 0, 0, 0), NEW, ID_KEPT, id="task with empty fields"),
