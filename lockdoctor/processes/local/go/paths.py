@@ -153,7 +153,9 @@ class ChainFinder:
         ]
 
 
-def find_referrers(process: GoProcess, addresses: Collection[int]) -> dict[int, Referrers]:
+def find_referrers(
+    process: GoProcess, addresses: Collection[int], *, may_miss: bool = False
+) -> dict[int, Referrers]:
     """Return what points to each object, even from a dead slot. A server has no entry."""
     found = {address: Referrers(set(), []) for address in addresses}
     if not found:
@@ -167,7 +169,7 @@ def find_referrers(process: GoProcess, addresses: Collection[int]) -> dict[int, 
             del found[pointer]
         elif is_pointer(process, at, slot):
             found[pointer].objects.add(slot.start)
-    for stack in search.list_stacks():
+    for stack in search.list_stacks(only_matches=may_miss):
         for pointer in {pointer for _, pointer in finder.find(stack.data)}:
             found[pointer].stacks.append(stack)
     return found
@@ -178,7 +180,7 @@ def climb_to_stacks(process: GoProcess, texts: Collection[int]) -> set[int]:
     level, reached, ids = set(texts), set[int](), set[int]()
     for _ in range(MAX_WRAPPERS + 2):  # the texts, their Mutexes, and the wrappers
         reached |= level
-        found = find_referrers(process, level).values()
+        found = find_referrers(process, level, may_miss=True).values()
         ids.update(stack.goroutine.id for referrers in found for stack in referrers.stacks)
         level = {
             address

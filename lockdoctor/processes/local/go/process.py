@@ -10,6 +10,7 @@ import re
 import time
 from collections.abc import Iterator
 from enum import IntEnum
+from functools import cache
 from itertools import groupby
 from typing import NamedTuple
 
@@ -202,22 +203,23 @@ class GoProcess:
     def list_goroutines(self) -> list[Goroutine]:
         """Return the live goroutines, without the client's and the collector's own."""
         record, earlier, self._pages = self.program.goroutine, self._pages, {}
+        is_loop = cache(self._is_background_loop)
         # In a large server, most pages of goroutines stay the same from one search to the next.
         # Decoding only the others halves the time of `python -m tests.benchmarks.go_heap`.
         for page, addresses in groupby(sorted(self._list_addresses()), (-PAGE_BYTES).__and__):
             self.check_time()
             data = self.memory.read(page, PAGE_BYTES + record.layout.size)
             key = hash(data), *addresses
-            self._pages[key] = earlier.get(key) or [
-                Goroutine(at, *record.unpack(data, at - page)) for at in key[1:]
-            ]
-        goroutines = [*own for own in self._pages.values()]
-        starts = {pc: self.describe_function(pc) for pc in {g.start_pc for g in goroutines}}
-        loops = {
-            pc for pc, call in starts.items() if call and _BACKGROUND_LOOP.search(call.function)
-        }
-        self.goroutines = [g for g in goroutines if not (g.start_pc in loops or g.status in _GONE)]
+            if key not in earlier:
+                own = (Goroutine(at, *record.unpack(data, at - page)) for at in key[1:])
+                earlier[key] = [g for g in own if not (g.status in _GONE or is_loop(g.start_pc))]
+            self._pages[key] = earlier[key]
+        self.goroutines = [*own for own in self._pages.values()]
         return self.goroutines
+
+    def _is_background_loop(self, start_pc: int) -> bool:
+        call = self.describe_function(start_pc)
+        return bool(call and _BACKGROUND_LOOP.search(call.function))
 
     def _list_addresses(self) -> list[int]:
         for _ in range(_MAX_READS):

@@ -41,14 +41,22 @@ class WordSearch:
                     self._on_stacks.append(address + offset)
                 yield address + offset, word, slot
 
-    def list_stacks(self) -> Iterator[Stack]:
-        """Yield each stack that has a match, even in a dead slot. Call `find_in_memory` first."""
-        process, earlier, matches = self._process, set(self._earlier), sorted(self._on_stacks)
+    def list_stacks(self, *, only_matches: bool = False) -> Iterator[Stack]:
+        """
+        Yield each stack that has a match, even in a dead slot. Call `find_in_memory` first.
 
-        for goroutine in process.list_goroutines():
+        Args:
+            only_matches: Skip the goroutines that have run since, which takes a new list of all.
+        """
+        process, matches = self._process, sorted(self._on_stacks)
+        goroutines = self._earlier if only_matches else process.list_goroutines()
+        changed = () if only_matches else set(goroutines).difference(self._earlier)
+        for goroutine in goroutines if matches or not only_matches else ():
             first = bisect_left(matches, goroutine.saved_sp)
             has_match = first < len(matches) and matches[first] < goroutine.stack_end
-            is_clear = goroutine in earlier and goroutine.is_blocked and not has_match
+            is_clear = goroutine.is_blocked and not (
+                has_match or (changed and goroutine in changed)
+            )
             if not is_clear and (stack := process.read_stack(goroutine, self._finder)):
                 yield stack
 
