@@ -99,7 +99,7 @@ def test_each_style_gets_its_own_fact_or_none(start, monkeypatch):
         assert results == expected
 
 
-@pytest.mark.parametrize("words", set(KNOWN_WRONG.values()))
+@pytest.mark.parametrize("words", sorted(set(KNOWN_WRONG.values())))
 def test_manual_names_each_wrong_fact(words):
     assert words in " ".join((ROOT / "docs/guides/processes.md").read_text().split())
 
@@ -135,15 +135,13 @@ def test_each_wait_is_named_with_its_timer_and_the_goroutines_that_it_started(st
     assert [name for name, state in states.items() if state.is_running] == ["retry"]
 
 
-@pytest.mark.parametrize("read_count", [20, pytest.param(100, marks=pytest.mark.slow)])
-def test_plain_leak_and_one_that_its_process_retries_are_dropped_in_95_percent_of_reads(
-    start, read_count
-):
+@pytest.mark.slow
+def test_plain_leak_and_one_that_its_process_retries_are_dropped_in_95_of_100_reads(start):
     # Keepalives come every 5s, and tries every second. This period does not keep meeting them.
     program = start("leaks", "2713ms")
     mutexes, facts = list_mutexes(program), Counter()
 
-    for _ in range(read_count):
+    for _ in range(100):
         states = read_states(program, mutexes)
         facts.update((name, state.fact) for name, state in states.items() if state)
         time.sleep(0.2)  # so that the reads span several keepalives and collections
@@ -152,7 +150,7 @@ def test_plain_leak_and_one_that_its_process_retries_are_dropped_in_95_percent_o
         ("own", HolderFact.SESSION_DROPPED),
         ("shared", HolderFact.MUTEX_DROPPED),
     }
-    assert min(facts.values()) >= 0.95 * read_count
+    assert min(facts.values()) >= 95
 
 
 @pytest.mark.parametrize("age_s", [6, pytest.param(60, marks=pytest.mark.slow)])

@@ -130,7 +130,7 @@ def test_leaks_a_hang_a_job_and_a_leader_in_one_process_each_get_their_group(end
         "Named like": ["leader"],
         "Long job": ["ovens/4"],
     }, screen
-    hang = re.search(r"Waiting for \S+ in (bake \(scenes\.go:\d+\))", screen)[1]
+    hang = re.search(r"Waiting \S+ [a-z ]+ in (bake \(scenes\.go:\d+\))", screen)[1]
     asked = {re.search(r"/kitchen/locks/(\S+)", question)[1]: question for question in questions}
     assert list(asked)[2:] == ["ovens/3", "leader", "ovens/4"]
     assert "Mutex dropped" in asked["shelves/1"]
