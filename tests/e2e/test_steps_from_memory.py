@@ -136,4 +136,4 @@ def test_leaks_a_hang_a_job_and_a_leader_in_one_process_each_get_their_group(end
     assert "Mutex dropped" in asked["shelves/1"]
     assert "Session dropped" in asked["orders/2"]
     assert hang in asked["ovens/3"]
-    assert "Ran during" in asked["ovens/4"]
+    assert re.search(r"Ran (during the scan|\S+ ago), now in", asked["ovens/4"]), questions
