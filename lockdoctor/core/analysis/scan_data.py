@@ -27,7 +27,7 @@ from lockdoctor.core.locks.hand_made import list_holds
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReason, Sample
 from lockdoctor.core.locks.locks import Hold, KeySnapshot, Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.progress_page import PageSample, Progress
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, PriorRuns
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S, HoldFacts, SeenHolder
@@ -116,6 +116,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """The samples of the configured progress keys, by their prefix."""
     progress_pages: Mapping[str, PageSample] = {}
     """The responses of the configured progress URLs, by URL."""
+    last_progress: Mapping[str, Progress] = {}
+    """The state of each of those, by its URL's digest or its prefix in hex."""
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, for the processes that were profiled."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
@@ -294,8 +296,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         For each progress prefix, a lower bound on the time since its last write.
 
         A holder writes under its configured progress prefix while it works. etcd stores no
-        timestamps, but the write must have happened before any response that had its revision or a
-        later one.
+        timestamps, but the write must have happened before any read that showed it, and before any
+        response that had its revision or a later one.
         """
         responses = [(data.first.revision, data.first.answered_at) for data in self.prefixes]
         responses += [
@@ -304,7 +306,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         stalled_s = {}
         for prefix, sample in self.progress.items():
             after_write = [at for revision, at in responses if revision >= sample.mod_revision]
-            stalled_s[prefix] = max(0.0, sample.asked_at - min(after_write)) if after_write else 0.0
+            since_at = min([self._find_unchanged_since(prefix.hex()), *after_write])
+            stalled_s[prefix] = max(0.0, sample.asked_at - since_at)
         return stalled_s
 
     def measure_page_stall_s(self, page: PageSample) -> float:
@@ -312,14 +315,16 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         Return how long a progress page has been unchanged; infinity on an HTTP error.
 
         The progress page is the one at a lock's `progress_url`. Its content changes while the
-        holder is working. The result is 0 unless earlier runs got the same content.
+        holder is working. The result is 0 unless earlier reads got the same content.
         """
         if page.error_status is not None:
             return math.inf
-        since_at = self.prior_runs.progress_unchanged_since.get(
-            (page.url_digest, page.content_digest), page.asked_at
-        )
-        return max(0.0, page.asked_at - since_at)
+        return max(0.0, page.asked_at - self._find_unchanged_since(page.url_digest))
+
+    def _find_unchanged_since(self, source: str) -> float:
+        last = self.last_progress[source]
+        stored = {} if last.has_changed else self.prior_runs.progress_unchanged_since
+        return min(last.since_at, stored.get((source, last.content), math.inf))
 
     def find_last_time_before(self, revision: int) -> float:
         """Return the last time at which the cluster is known not to have reached a revision."""

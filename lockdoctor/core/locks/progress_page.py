@@ -1,4 +1,4 @@
-"""A sample of the web page on which a lock's holder reports its progress."""
+"""The samples of the web page or the keys on which a lock's holder reports its progress."""
 
 from msgspec import Struct
 
@@ -16,3 +16,13 @@ class PageSample(Struct, frozen=True, kw_only=True):
     """The HTTP status, if the page reported an error."""
     asked_at: float
     answered_at: float
+
+
+class Progress(Struct, frozen=True):
+    """What a progress page or prefix shows, and since when this process has seen it unchanged."""
+
+    content: str
+    """The page's digest, or the revision of the latest write."""
+    since_at: float
+    has_changed: bool = False
+    """Whether the process saw other content before. If so, the history's time is out of date."""

@@ -277,7 +277,7 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """
     progress_unchanged_since: Mapping[tuple[str, str], float] = {}
     """
-    When each progress page began to return its current content, by (URL digest, content digest).
+    When each progress page or prefix began to show its content, by (source, `Progress.content`).
 
     The time starts over whenever the content changes.
     """

@@ -1,6 +1,6 @@
 """What one run stores in the history."""
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -11,7 +11,7 @@ from lockdoctor.core.evidence.processes import CreatorPlace
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import Hold, LockId
 from lockdoctor.core.locks.policy import Limits
-from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.progress_page import Progress
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.prior_runs import BlockedHold, KeySightings, PriorFinding, RevisionTime
@@ -124,7 +124,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """The pre-existing leases that the watch saw gain a key, which their samples may miss."""
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
-    progress_pages: Iterable[PageSample] = ()
+    progress: Mapping[str, Progress] = {}
     creators: Mapping[str, Sequence[CreatorPlace]] = {}
     """For each process name, the places in its code that created sessions, from its profile."""
     findings: Sequence[FindingSeen] = ()

@@ -61,7 +61,7 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         ),
         ownerships=tuple(merge_ownerships(data.prior_runs.ownerships, report.ownerships).values()),
         disruptions=data.disruptions,
-        progress_pages=data.progress_pages.values(),
+        progress=data.last_progress,
         # For each profiled process, the places where goroutines that have since exited created
         # sessions, and how many they created (`site.ended`).
         creators={

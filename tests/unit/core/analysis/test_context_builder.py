@@ -20,7 +20,7 @@ from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEven
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, NoSampleReason, Sample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey, Recipe, Renewal
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Thresholds
-from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.progress_page import PageSample, Progress
 from lockdoctor.core.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.locks.recipes.values import uuid1_written_at
@@ -500,6 +500,7 @@ def test_context_has_the_progress_source_configured_for_its_lock() -> None:
                 loaded_prior_runs=prior_runs,
                 progress=progress,
                 progress_pages={"http://p/": page},
+                last_progress={"p": Progress("c", 41.0), b"/jobs/".hex(): Progress("100", 41.0)},
             )
         )
         results.append((context.progress.page, context.progress.stalled_s))

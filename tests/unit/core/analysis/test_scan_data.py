@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.scan_data import ProgressSample
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.progress_page import PageSample, Progress
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, RevisionTime
 from tests.support.factories.scans import HOLDER, scan_data_of
 
@@ -38,6 +38,7 @@ def test_progress_url_is_stalled_since_its_content_was_first_seen(
     data = replace(
         scan_data_of([HOLDER]),
         loaded_prior_runs=replace(NO_PRIOR_RUNS, progress_unchanged_since={("p", "c"): -100.0}),
+        last_progress={page.url_digest: Progress(page.content_digest, page.answered_at)},
     )
 
     assert data.measure_page_stall_s(page) == stalled_s
@@ -54,6 +55,7 @@ def test_progress_keys_are_stalled_since_their_last_revision_was_first_seen(
         scan_data_of([HOLDER]),
         loaded_prior_runs=replace(NO_PRIOR_RUNS, revision_times=revision_times),
         progress={b"/jobs/": ProgressSample(40.0, revision)},
+        last_progress={b"/jobs/".hex(): Progress(str(revision), 41.0)},
     )
 
     assert data.stalled_s == {b"/jobs/": stalled_s}

@@ -14,7 +14,7 @@ from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
-from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.progress_page import Progress
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import RevisionTime
 from lockdoctor.core.model.verdict import Accepted, Severity, VerdictKind
@@ -233,24 +233,17 @@ def test_record_has_the_time_since_which_a_hold_blocks_waiters() -> None:
 
 
 def test_check_record_has_endpoint_pages_leases_in_use_and_cached_verdicts() -> None:
-    page = PageSample(
-        url="u",
-        url_digest="p",
-        content_digest="c",
-        error_status=None,
-        asked_at=1.0,
-        answered_at=2.0,
-    )
+    progress = {"p": Progress("c", 2.0)}
     sessions = replace(data().sessions, in_use=frozenset({IDLE}))
     scan_data = data(
-        progress_pages={"u": page},
+        last_progress=progress,
         sessions=sessions,
         policy=Policy(is_alerting=True),
         cached=CacheUpdate(turn=3, dropped=(b"/l/x",)),
     )
     record = build_run_record(scan_data, analyze(scan_data), "check", "limits")
 
-    assert (record.endpoint, list(record.progress_pages)) == ("e", [page])
+    assert (record.endpoint, record.progress) == ("e", progress)
     assert record.listed is not None
     assert (record.listed.in_use, record.listed.not_in_use) == ((IDLE,), (LEASE,))
     assert record.cached is not None
