@@ -449,7 +449,7 @@ class LockContextBuilder:
                 gone_at is not None
                 and read_at - gone_at >= CONFIRM_AFTER_S
                 # Rule out a key that was put on the lease, or created, only after that sample.
-                and self.hold_ages.existed_at(key, gone_at)
+                and self.hold_ages.existed_at(key, lock, gone_at)
             ):
                 return DanglingKey(key, read_at - gone_at)
         return None

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.inference.queue_activity import WatchedEnd
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, Kind, LockId, LockKey, Recipe
@@ -32,6 +33,9 @@ BURST_S = 1.0
 
 MIN_KEPT_ALIVE = 3
 """The minimum number of piled-up locks whose keepalives are proven."""
+
+TIMES_LONGEST = 10
+"""Piled-up locks are this many times older than the run's longest hold. A batch may be slow."""
 
 MIN_REGISTRATIONS = 3
 """
@@ -82,15 +86,20 @@ def detect_lock_pile_ups(
     families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
     for candidate in uncleared:
         families[family_of(candidate.lock_id)].append(candidate)
-    # If any of a family's holds ended during the run, its locks are not just piling up.
-    for report in reports:
-        if report.is_released or report.activity.ends:
-            families.pop(family_of(report.lock.id), None)
+    ends: dict[LockId, list[WatchedEnd]] = defaultdict(list)
+    for report in (report for report in reports if report.is_released or report.activity.ends):
+        ends[family_of(report.lock.id)].extend(report.activity.ended)
     verdicts, piled_up = [], set[Hold]()
     for family, members in families.items():
         # Count only the holds that began after the family's last recorded hold ended.
         record = data.prior_runs.records.get(family)
         pile = [lock for lock in members if not record or lock.since_at > record.last_ended_at]
+        if family in ends:
+            # The same for the holds that ended during the run, which the pile must far outlast.
+            last_at = max((end.seen_at for end in ends[family]), default=math.inf)
+            longest_s = max(filter(None, (end.held_s for end in ends[family])), default=math.inf)
+            old_at = data.ended_at - TIMES_LONGEST * longest_s
+            pile = [lock for lock in pile if last_at < lock.since_at <= old_at]
         if evidence := _measure_pile_up(family, pile, data.ended_at):
             holders = [lock.holder for lock in pile]
             verdict = _build_group_verdict(

@@ -92,8 +92,10 @@ class HoldAgeCalculator:
         # If the watch missed the beginning, the hold counts as new.
         return began is None or self.prefix.latest.asked_at - began.seen_at < MAX_NEW_HOLD_AGE_S
 
-    def existed_at(self, key: LockKey, at: float) -> bool:
+    def existed_at(self, key: LockKey, lock: Lock, at: float) -> bool:
         """Return whether a key is known to have existed at a given time, on its current lease."""
+        if key.version == 1 and key.hold in (joined_at := self.activity.for_lock(lock).joined_at):
+            return joined_at[key.hold] <= at
         first_key = self._first_keys_by_hold.get(key.hold)
         sightings = self.data.prior_runs.holds.get(key.hold)
         if first_key is None or first_key.lease_id != key.lease_id:
@@ -148,6 +150,11 @@ class HoldAgeCalculator:
         """Collect this run's observations of a hold, from which its age is bounded."""
         first, last = self.prefix.first, self.prefix.latest
         began = self._find_beginning(key, lock)
+        began_at = began.seen_at if began else None
+        # A foreign key has no events in the queue that it blocks, but it is older than the waiters.
+        # Not in `revoke`, where a script would then also end a self-deadlock that has just formed.
+        if lock.foreign_holder and key is lock.holder and self.data.is_monitor:
+            began_at = min(self.activity.for_lock(lock).joined_at.values(), default=began_at)
         return HoldTimes(
             hold=key.hold,
             first_asked_at=first.asked_at,
@@ -157,7 +164,7 @@ class HoldAgeCalculator:
             held_throughout=held_throughout,
             can_wait=self.can_have_waited(key, lock),
             was_elsewhere=not held_throughout and self._was_in_other_lock(key, lock),
-            began_at=began.seen_at if began else None,
+            began_at=began_at,
             # Watch events arrive with a delay, so the hold began between this time and `began_at`.
             began_after=self.data.find_last_time_before(began.revision) if began else -math.inf,
         )

@@ -95,6 +95,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     lookups: int
     interrupted: str | None
     policy: Policy
+    is_monitor: bool = False
+    """Whether the run is one of `check`, `serve` or `watch`."""
     cluster: ClusterInfo
     loaded_prior_runs: PriorRuns | None
     """What earlier runs saw; None without a history. Their samples are also in `samples`."""

@@ -94,7 +94,7 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
     # The watch saw the hold begin, between `began_after` and `began_at`.
     if times.began_at is not None:
         held_at.append(times.began_at)
-        not_held_at.append(times.began_after)
+        not_held_at += filter(math.isfinite, [times.began_after])
     at_least_s = max(0.0, times.last_asked_at - min(held_at))
     if not not_held_at:
         return at_least_s, None
