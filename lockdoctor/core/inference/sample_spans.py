@@ -36,6 +36,8 @@ class SpanKey(NamedTuple):
 
     Such a sample must be kept, because it shows that nearby TTL increases may not be renewals.
     """
+    is_expired: bool = False
+    """Whether etcd had yet to revoke the expired lease. The first such sample proves it overdue."""
 
 
 class SampleSpan(Struct, frozen=True):
@@ -79,7 +81,7 @@ class SampleSpan(Struct, frozen=True):
         A span keeps only two of its samples. A new span begins in either of these cases:
 
         - The sample has a different `span_key`: another granted TTL or raft term, or a change in
-          whether its TTL reveals a new leader.
+          whether its TTL reveals a new leader or has run out.
         - Neither of this span's two samples may be dropped.
         """
         if self.span_key != span_key(sample):
@@ -122,7 +124,8 @@ def span_key(sample: Sample) -> SpanKey:
     """Return the properties that a sample must share with others to be folded with them."""
     if isinstance(sample, LeaseNotFound):
         return SpanKey(GONE_TTL_S, sample.raft_term, is_promoted=False)
-    return SpanKey(sample.granted_ttl_s, sample.raft_term, shows_promotion(sample))
+    is_expired = sample.remaining_ttl_s < 0
+    return SpanKey(sample.granted_ttl_s, sample.raft_term, shows_promotion(sample), is_expired)
 
 
 def fold_into_spans(

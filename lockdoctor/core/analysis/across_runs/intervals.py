@@ -64,8 +64,18 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
     earlier, later = previous.sessions, current.sessions
     listed = frozenset(later.listed)
     keyless = later.keyless | (earlier.keyless & listed - later.in_use)
+    # A ghost lease stays one until this interval has listed the leases again after its own sample.
+    ghosts = {
+        lease: at
+        for lease, at in earlier.still_listed.items()
+        if lease in listed
+        if all(
+            own.answered_at >= (later.last_listed_at or 0) for own in current.get_own_samples(lease)
+        )
+    }
     return replace(
         later,
+        still_listed={**ghosts, **later.still_listed},
         # Later dict entries win, so the earlier interval's times take precedence. A lease that
         # appeared between the two intervals gets the start time of the current one.
         first_listed_at={
@@ -107,7 +117,14 @@ def carry_samples(previous: ScanData, current: ScanData) -> ScanData:
 
 def compact_for_next_interval(current: ScanData) -> ScanData:
     """Compact a finished interval of a continuous scan, for the next interval to merge with."""
-    samples = {lease: compact_samples(samples) for lease, samples in current.samples.items()}
+    # Fewer samples prove fewer keepalives, and a young hold has none to spare.
+    holders = (lock.holder for _, last in current.locks.values() for lock in last if lock.holder)
+    old = current.first_holds
+    young = {holder.lease_id for holder in holders if holder.hold not in old}
+    samples = {
+        lease: samples if lease in young else compact_samples(samples)
+        for lease, samples in current.samples.items()
+    }
     leadership = Leadership.from_samples(chain.from_iterable(samples.values()), current.probes)
     return replace(current, samples=samples, leadership=leadership)
 
