@@ -261,7 +261,7 @@ def _possible_findings(report: Report) -> Iterator[tuple[str, VerdictKind]]:
     for kind in VerdictKind:
         if kind in HARMLESS_VERDICTS:
             continue
-        if kind in SESSION_VERDICTS:
+        if kind in SESSION_VERDICTS or kind is VerdictKind.OVERDUE:  # that lease may have no key
             yield NO_PREFIX, kind
-        else:
+        if kind not in SESSION_VERDICTS:
             yield from ((printable(prefix), kind) for prefix in report.prefixes)
