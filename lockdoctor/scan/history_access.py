@@ -13,6 +13,7 @@ from lockdoctor.core.analysis.across_runs.history_record import (
     list_reported_holds,
 )
 from lockdoctor.core.analysis.across_runs.intervals import (
+    advance_open_findings,
     advance_prior_runs,
     backdate_holds,
     merge_prior_runs,
@@ -186,12 +187,13 @@ class RunHistory:
             raft_term=max(status.raft_term, *(snapshot.raft_term for snapshot in snapshots), 0),
             prefixes=self._request.prefixes,
             judged_by=self._request.judged_by,
+            is_monitor=self._request.is_monitor,
             uses_verdict_cache=self._request.uses_verdict_cache,
             keys=keys,
         )
 
     def note_flagged(self, report: Report) -> None:
-        """Remember the holds that an interim report flagged or escalated, for later reports."""
+        """Remember what an interim report flagged, escalated or follows, for later reports."""
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
         holders = (
             lock.lock.holder
@@ -206,6 +208,7 @@ class RunHistory:
         escalated = (lock for lock in report.lock_groups if lock.critical_for)
         critical_for = {lock.lock.keys[0].hold: lock.critical_for for lock in escalated}
         noted = replace(prior_runs, flagged=flagged, reported=reported, critical_for=critical_for)
+        noted = replace(noted, pending=advance_open_findings(prior_runs.pending, report.pending))
         if noted != prior_runs:
             self.prior_runs = noted
 

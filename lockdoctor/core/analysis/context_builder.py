@@ -262,7 +262,8 @@ class LockContextBuilder:
         """Gather what earlier runs and old revisions show about a lock's previous holds."""
         prior_runs = self.data.prior_runs
         record = prior_runs.records.get(lock.id)
-        waiter_runs = count_runs_with_expiring_waiters(prior_runs, lock.id) if lock.waiters else 0
+        is_queued = lock.waiters or self.activity.for_lock(lock).expired_waiters
+        waiter_runs = count_runs_with_expiring_waiters(prior_runs, lock.id) if is_queued else 0
         return HistoryContext(
             record=record,
             usual_max_s=compute_usual_max_s(lock, hold.age, prior_runs),

@@ -1,6 +1,7 @@
 """Replay watch events to count the releases, give-ups and handovers in each lock's queue."""
 
 import enum
+import math
 from collections import Counter, OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -349,6 +350,8 @@ class QueueActivity(Struct, frozen=True, kw_only=True):
     """The number of keys that left without acquiring the lock, excluding `expired_waiters`."""
     expired_waiters: int = 0
     """The number of keys whose lease expired while they waited."""
+    unrenewed_left_at: float = math.inf
+    """When the first of those left that had never sent a keepalive."""
     gave_up_at: Mapping[LeaseId, float] = {}
     """For each lease whose key gave up after waiting, when that last happened."""
     tried: frozenset[LeaseId] = frozenset()
@@ -461,7 +464,8 @@ def _summarize_queue(
         for lease_id, at in state.gave_up_at.items()
         if not has_expired(traces.get(lease_id), at)
     }
-    expired_waiters = len(state.gave_up_at) - len(gave_up_at)
+    expired = {lease: at for lease, at in state.gave_up_at.items() if lease not in gave_up_at}
+    unrenewed_at = (at for lease, at in expired.items() if not traces[lease].renewals)
     return QueueActivity(
         watched_s=watched_s,
         ends=state.ends,
@@ -470,8 +474,9 @@ def _summarize_queue(
             (end.held_s for end in released if end.held_s is not None), default=None
         ),
         hand_overs=state.hand_overs,
-        gave_up=state.gave_up - expired_waiters,
-        expired_waiters=expired_waiters,
+        gave_up=state.gave_up - len(expired),
+        expired_waiters=len(expired),
+        unrenewed_left_at=min(unrenewed_at, default=math.inf),
         gave_up_at=gave_up_at,
         tried=frozenset(state.tried),
         blocked_at=state.blocked_at,

@@ -52,6 +52,8 @@ class HistoryQuery(Struct, frozen=True, kw_only=True):
     prefixes: Sequence[bytes]
     judged_by: str
     """Identifies the settings that affect verdicts. Findings are compared only if these match."""
+    is_monitor: bool = False
+    """Whether to continue the command's last run, even if the limits were edited since."""
     keys: Sequence[LockKey]
     """The keys that exist now."""
     lease_ids: Sequence[LeaseId] = ()
@@ -206,6 +208,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """Each lease's samples, oldest first. Samples that add no evidence are omitted."""
     findings: tuple[PriorFinding, ...] = ()
     """The findings of the last run with the same prefixes and limits."""
+    last_findings: tuple[PriorFinding, ...] = ()
+    """The same, but a monitor's are those of its last run, whatever the limits were."""
     similar_prefixes: Mapping[bytes, bytes] = {}
     """Maps an empty prefix that looks like a typo to a similar prefix where runs saw keys."""
     emptied_prefixes: frozenset[bytes] = frozenset()
@@ -214,7 +218,7 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """When the last run that used the same limits ended; None if there is none."""
     pending: tuple[PriorFinding, ...] = ()
     """
-    The findings that the last comparable run passed on for later runs to keep tracking.
+    What the run of `last_findings` passed on for later runs to keep tracking.
 
     There are two sorts:
 
@@ -248,7 +252,7 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     reported: frozenset[Hold] = frozenset()
     """The current holds that have reached the point at which `check` warns."""
     critical_for: Mapping[Hold, tuple[LeaseId, ...]] = {}
-    """For each hold that the last comparable run escalated, its `LockReport.critical_for`."""
+    """For each hold that one of `last_findings` escalated, its `LockReport.critical_for`."""
     once_leased: frozenset[Hold] = frozenset()
     """The current keys that have no lease, although a run saw a key of that name with a lease."""
     saved_limits: frozenset[SavedLimit] = frozenset()

@@ -272,7 +272,8 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
     Such a waiter cannot safely take over. Go's client does not notice that its key has expired, and
     acts as the holder once the older keys are gone.
 
-    `check` and `serve` warn only if the previous run found the same problem.
+    A restart looks the same, so `check` and `serve` warn only if they have seen the problem before:
+    in the previous run, or in a waiter that expired before all the current ones queued.
     """
     lock, queue, runs = context.lock, context.queue, context.history.expiring_waiter_runs
     # Skip this if the holder has a finding, which already mentions the waiters. Also skip it if the
@@ -281,14 +282,10 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
         return None
     is_alerting = context.thresholds.is_alerting
     has_expired = queue.activity.expired_waiters > 0 and not is_alerting
-    if (
-        lock.kind not in CONTENDED_KINDS
-        or queue.has_live_waiter
-        or not (lock.waiters or has_expired)
-    ):
+    if lock.kind not in CONTENDED_KINDS or queue.has_live_waiter:
         return None
-    # If waiters keep expiring and queuing again, a run may find them all too young to be overdue.
-    # Keep an ongoing alert active in that case, so that it does not flap.
+    # If waiters keep expiring and queuing again, a run may find them all too young to be overdue,
+    # or between two attempts. Keep an ongoing alert active in that case, so that it does not flap.
     is_ongoing = is_alerting and runs > 1
     is_seen_now = queue.unrenewed_waiters or has_expired
     if not (is_seen_now or is_ongoing):
@@ -298,9 +295,11 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
     # A check cannot see how holds end. If the holder has no keepalive either, the queue may move
     # only because its keys expire.
     may_never_unlock = lock.kind is Kind.LOCK and not context.is_kept_alive
+    queued_at = queue.activity.joined_at.get(lock.waiters[0].hold, 0.0) if lock.waiters else 0.0
+    was_seen_before = runs or queued_at >= queue.activity.unrenewed_left_at
     return context.build_verdict(
         VerdictKind.EXPIRING_WAITERS,
-        Severity.OK if is_alerting and not runs else Severity.WARNING,
+        Severity.OK if is_alerting and not was_seen_before else Severity.WARNING,
         [*context.queue_evidence()],
         Advice.UNLOCK_THEN_KEEP_ALIVE if may_never_unlock else Advice.KEEP_WAITERS_ALIVE,
         confidence=Confidence.LIKELY if is_seen_now else Confidence.POSSIBLE,

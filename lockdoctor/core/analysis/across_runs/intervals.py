@@ -1,6 +1,6 @@
 """Carry data over from one interval of a continuous scan to the next."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import chain
 
 from msgspec.structs import replace
@@ -11,8 +11,9 @@ from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.sample_spans import compact_samples
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.locks import Hold
-from lockdoctor.core.model.prior_runs import KeySightings, PriorRuns, merge_sightings
+from lockdoctor.core.model.prior_runs import KeySightings, PriorFinding, PriorRuns, merge_sightings
 from lockdoctor.core.model.run_record import RunRecord
+from lockdoctor.core.model.verdict import VerdictKind
 
 
 def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
@@ -156,6 +157,16 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
             disruption for disruption in run.disruptions if disruption.by_at >= since_at
         ),
     )
+
+
+def advance_open_findings(
+    before: Iterable[PriorFinding], now: Iterable[PriorFinding]
+) -> tuple[PriorFinding, ...]:
+    """Return the pending findings after an interim report, which keeps open ones like a run."""
+    kinds = (VerdictKind.EXPIRING_WAITERS, VerdictKind.LEAKED_SESSION)
+    # A first sighting of expiring waiters is no finding yet, and the next second confirms nothing.
+    followed = (one for one in now if one.kind in kinds and (one.leases or one.runs > 1))
+    return (*(one for one in before if one.kind not in kinds), *followed)
 
 
 def backdate_holds(run: RunRecord, sightings: Mapping[Hold, KeySightings]) -> RunRecord:

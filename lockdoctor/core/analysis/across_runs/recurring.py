@@ -162,14 +162,14 @@ class RecurringFindings(Struct, frozen=True, dict=True):
 
     def follow_expiring_waiters(self, reports: Iterable[LockReport]) -> Iterator[PriorFinding]:
         """Yield a pending finding, with its run count, for each lock with expiring waiters."""
-        for report in (report for report in reports if report.lock.waiters):
-            if any(verdict.kind is VerdictKind.EXPIRING_WAITERS for verdict in report.verdicts):
-                yield PriorFinding(
-                    kind=VerdictKind.EXPIRING_WAITERS,
-                    lock=report.lock.id,
-                    since_at=self.now,
-                    runs=count_runs_with_expiring_waiters(self.prior_runs, report.lock.id) + 1,
-                )
+        for report in (one for one in reports if one.lock.waiters or one.activity.expired_waiters):
+            for verdict in report.verdicts:
+                if verdict.kind is VerdictKind.EXPIRING_WAITERS:
+                    runs = count_runs_with_expiring_waiters(self.prior_runs, report.lock.id)
+                    runs = max(runs, verdict.is_finding) + 1  # a watch can see it twice in one run
+                    yield PriorFinding(
+                        kind=verdict.kind, lock=report.lock.id, since_at=self.now, runs=runs
+                    )
 
     def _find_prior(self, finding: FindingSeen) -> PriorFinding | None:
         """Return the previous run's finding on the same hold, or on any of the same leases."""

@@ -468,11 +468,13 @@ def test_scan_warns_of_expiring_waiters_behind_a_healthy_holder(context, is_repo
         (changed(OVERDUE_WAITER, trace=NEVER_RENEWED), 1, None),
         (YOUNG_WAITER, 1, None),
         (YOUNG_WAITER, 2, Severity.WARNING),
-        (EXPIRED_WAITER, 2, None),
+        (EXPIRED_WAITER, 1, None),
+        (EXPIRED_WAITER, 2, Severity.WARNING),
+        (changed(EXPIRED_WAITER, activity=QueueActivity()), 2, None),
     ],
 )
 def test_check_warns_of_expiring_waiters_from_its_second_run(context, earlier_runs, severity):
-    """The alert then stays while they queue again, and ends when the queue is empty."""
+    """The alert then stays while they queue again, and ends when no waiter has been seen."""
     context = changed(context, thresholds=CHECK, expiring_waiter_runs=earlier_runs)
 
     assert severities(context).get(VerdictKind.EXPIRING_WAITERS) is severity

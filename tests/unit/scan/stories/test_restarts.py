@@ -164,13 +164,12 @@ def test_restarted_standby_is_no_finding_in_checks_that_follow_each_other_closel
     assert kinds_found_in(*checks, scenario.run(CHECK, 25.0), scenario.run(CHECK, 10.0)) == set()
 
 
-def test_serve_warns_of_expiring_standbys_from_its_second_interval(scenario):
+def test_serve_warns_of_expiring_standbys_once_the_second_is_overdue(scenario):
     began_at = scenario.clock.now()
     campaign(scenario)
     scenario.every(64.0, partial(campaign, scenario, is_kept_alive=False))
     reports = scenario.serve(310.0, has_history=False)
 
-    assert kinds_found_in(reports[-1]) == {EXPIRING_WAITERS}
-    assert (
-        kinds_found_in(*(report for report in reports if report.ended_at < began_at + 300)) == set()
-    )
+    first = next(number for number, report in enumerate(reports) if kinds_found_in(report))
+    assert 64 + 20 < reports[first].ended_at - began_at < 64 + 60
+    assert all(kinds_found_in(report) == {EXPIRING_WAITERS} for report in reports[first:])
