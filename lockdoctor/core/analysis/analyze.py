@@ -36,7 +36,7 @@ from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Hold, Kind
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.prior_runs import BlockedHold, PriorFinding
-from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.cluster_map import Instance, build_cluster_map
 from lockdoctor.core.report.duplicate_candidates import find_repeated_values
@@ -151,6 +151,11 @@ def _build_report(
     renewed_traces = (session.trace for session in live if is_renewed(session.trace))
     resolver = FindingResolver(locks.reports, [*sessions.verdicts, *locks.group_verdicts], data)
     expiring_waiters = recurring.follow_expiring_waiters(locks.reports)
+    last_waiters = (
+        PriorFinding(kind=VerdictKind.BLOCKED_QUEUE, lock=report.lock.id, since_at=at, runs=1)
+        for report in locks.reports
+        if (at := report.last_waiter_at) and (report.max_hold_s or report.leak)
+    )
     previous_count = find_previous_count(
         data.prior_runs.keyless_counts, data.sessions.first_count, data.ended_at
     )
@@ -202,7 +207,7 @@ def _build_report(
         seen_holders=data.current_holders,
         seen_processes=data.seen_processes,
         exited_leases=data.exited_leases,
-        pending=(*locks.losses, *expiring_waiters, *resolver.pending),
+        pending=(*locks.losses, *expiring_waiters, *last_waiters, *resolver.pending),
         blocked_holds=locks.blocked_holds,
         resolved=tuple(resolver.resolved),
         freed=tuple(resolver.find_freed_holds()),

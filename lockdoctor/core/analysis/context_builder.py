@@ -16,7 +16,7 @@ from lockdoctor.core.evidence.keys import LeasesLeftBehind
 from lockdoctor.core.evidence.queue import Ending, SimilarReleased
 from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since
-from lockdoctor.core.inference.earlier_waiters import EarlierWaiters, find_recent_revision
+from lockdoctor.core.inference.earlier_waiters import RECENT_S, EarlierWaiters, find_recent_revision
 from lockdoctor.core.inference.holds import (
     HoldAge,
     add_age_from_ttl,
@@ -32,6 +32,7 @@ from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, LockKey, Reci
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.notifications import SavedLimit
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.rules.lock_context import (
     DanglingKey,
     HistoryContext,
@@ -239,6 +240,10 @@ class LockContextBuilder:
         is_first_hold = hold.is_new and not activity.ends
         last_ends = {ended.key.lease_id: ended for ended in activity.ended}
         waiters = assess_waiters(lock, self.data.traces, is_alerting=self.data.policy.is_alerting)
+        blocking_s = self._measure_blocking_s(lock, hold.age, activity, gave_up)
+        is_recent = any(seen >= self._recent_revision for seen in gave_up.values())
+        has_blocked = blocking_s or lock.waiters or gave_up
+        last_waiter_at = self._find_last_waiter_at(lock, gave_up) if has_blocked else None
         return QueueContext(
             activity=activity,
             ended=tuple(
@@ -250,13 +255,34 @@ class LockContextBuilder:
             ),
             has_live_waiter=waiters.is_any_alive,
             unrenewed_waiters=waiters.unrenewed,
-            blocking_for_s=self._measure_blocking_s(lock, hold.age, activity, gave_up),
+            blocking_for_s=blocking_s,
             gave_up_earlier=max(len(gave_up), recent.gave_up if recent else 0),
-            gave_up_recently=any(seen >= self._recent_revision for seen in gave_up.values()),
+            gave_up_recently=is_recent or last_waiter_at is not None,
+            last_waiter_at=last_waiter_at,
             unclosed=self._count_unclosed_sessions(activity),
             gave_up_elsewhere=self._has_given_up_elsewhere(lock),
             similar=self._family_releases.get(family_of(lock.id)) if is_first_hold else None,
         )
+
+    def _find_last_waiter_at(self, lock: Lock, gave_up: EarlierWaiters) -> float | None:
+        """Return when any run last saw a waiter of a lock, unless that is long ago."""
+        now, activity = self.prefix.latest.asked_at, self.activity.for_lock(lock)
+        times = [activity.blocked_at or -math.inf, *activity.gave_up_at.values()]
+        times += [now] if lock.waiters else self._stored_waiter_times.get(lock.id, [])
+        # On a busy etcd, the next run may not find this waiter again in the old revisions.
+        reads = self.data.prior_runs.latest_revision_times
+        if reads and (revision := max(gave_up.values(), default=-1)) >= self._recent_revision:
+            later = (read.answered_at for read in reads if read.revision >= revision)
+            times.append(min(later, default=now))
+        return max(times) if now - max(times) < RECENT_S else None
+
+    @cached_property
+    def _stored_waiter_times(self) -> dict[LockId, list[float]]:
+        times: dict[LockId, list[float]] = {}
+        for seen in self.data.prior_runs.pending:
+            if seen.kind is VerdictKind.BLOCKED_QUEUE and seen.lock and seen.hold is None:
+                times.setdefault(seen.lock, []).append(seen.since_at)
+        return times
 
     def _build_history_context(self, lock: Lock, hold: HoldContext) -> HistoryContext:
         """Gather what earlier runs and old revisions show about a lock's previous holds."""

@@ -192,6 +192,7 @@ class PrefixAnalyzer:
             is_stored=self.data.loaded_prior_runs is not None,
             blocking_for_s=context.queue.blocking_for_s,
             gave_up_earlier=context.queue.gave_up_earlier,
+            last_waiter_at=context.queue.last_waiter_at,
             max_hold_s=context.thresholds.configured_limit_s,
             has_own_limit=context.has_own_limit,
             is_running_job=context.is_running_job,

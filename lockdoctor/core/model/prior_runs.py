@@ -220,10 +220,11 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """
     What the run of `last_findings` passed on for later runs to keep tracking.
 
-    There are two sorts:
+    There are three sorts:
 
     - Recently lost locks, and queues with expiring waiters. These matter only if they recur.
     - Findings that have ended, but are not yet known to be fixed.
+    - A `blocked-queue` without a hold: when a run of any command last saw a waiter of the lock.
     """
     losses: tuple[PriorFinding, ...] = ()
     """The locks that any run saw lost in the last LOSS_REPORTED_FOR_S, whatever its settings."""

@@ -103,6 +103,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """A lower bound on the time since this hold first blocked a waiter; 0 if it never did."""
     gave_up_earlier: int = 0
     """A lower bound on the number of waiters that gave up behind this holder before the run."""
+    last_waiter_at: float | None = None
+    """When any run last saw a waiter behind this hold, if that was in the last ten minutes."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
     is_wait_mutual: bool = False

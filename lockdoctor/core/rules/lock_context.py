@@ -142,7 +142,9 @@ class QueueContext(NamedTuple):
     gave_up_earlier: int = 0
     """A lower bound on the number of waiters that gave up behind this holder before the run."""
     gave_up_recently: bool = False
-    """Whether one of those waiters gave up since the last run, or in the last ten minutes."""
+    """Whether this hold has had a waiter since the last run, or in the last ten minutes."""
+    last_waiter_at: float | None = None
+    """When any run last saw one, if that was in the last ten minutes."""
     unclosed: int = 0
     """How many waiters gave up during the run and still keep their session alive."""
     gave_up_elsewhere: bool = False
