@@ -9,7 +9,7 @@ from msgspec.structs import astuple
 from lockdoctor.commands.check.ranges import Range
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import is_under_prefix
-from lockdoctor.core.model.verdict import GROUP_VERDICTS, Severity, VerdictKind
+from lockdoctor.core.model.verdict import GROUP_VERDICTS, LONG_HOLD_VERDICTS, Severity, VerdictKind
 from lockdoctor.core.report.findings import CachedLocks, Finding, LockReport, count_held_locks
 from lockdoctor.core.report.report import Report
 
@@ -55,17 +55,6 @@ class Metrics(Struct, frozen=True, kw_only=True):
         """Return the values by public metric name, in output order."""
         return dict(zip(METRIC_NAMES, astuple(self), strict=True))
 
-
-LONG_HOLD_VERDICTS = frozenset(
-    {
-        VerdictKind.LEAKED_LOCK,
-        VerdictKind.SUSPECTED_LEAK,
-        VerdictKind.ETERNAL_LOCK,
-        VerdictKind.RESET_BY_ELECTIONS,
-        VerdictKind.STALLED_HOLDER,
-    }
-)
-"""The verdicts for a lock that has been held too long."""
 
 METRIC_NAMES = (
     *("locks", "held", "waiters", "leaked", "findings", "accepted"),

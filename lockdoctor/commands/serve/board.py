@@ -96,10 +96,8 @@ class Board:
     def record_failure(self, cluster: str, error: str, at: float) -> None:
         """Record the error that stopped a cluster's scan, and keep its last report."""
         previous = self.live_states[cluster]
-        self.publish(
-            cluster,
-            replace(previous, at=at, events=(), health=replace(previous.health, error=error)),
-        )
+        health = replace(previous.health, error=error)
+        self.publish(cluster, replace(previous, at=at, events=(), ended=(), health=health))
 
     def events(self, cluster: str, after: int = 0) -> list[LockEvent]:
         """Return a cluster's events with a number above `after`, newest first."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
+from lockdoctor.core.analysis.across_runs.resolved import Fate
 from lockdoctor.core.analysis.live_events import EndedFinding
 from lockdoctor.core.formatting import and_more, format_timestamp
 from lockdoctor.core.locks.durations import DAY_S
@@ -17,20 +18,8 @@ MAX_SHOWN = 20
 
 
 def keep_recent(known: Iterable[EndedFinding], report: Report) -> tuple[EndedFinding, ...]:
-    """Add the findings that a report resolves, each once, and drop those older than a day."""
-    # These include what ended while the server was not running.
-    resolved = (
-        EndedFinding(finding, finding.ended_at or report.ended_at, None)
-        for finding in report.resolved
-    )
-    findings: dict[object, EndedFinding] = {}
-    for ended in (*known, *resolved):
-        if report.ended_at - ended.ended_at < DAY_S:
-            # A session leak gains leases while it lasts, so only its oldest identifies it.
-            key = ended.finding.hold or min(ended.finding.leases, default=0)
-            if ended.past or key not in findings:
-                findings[key] = ended
-    return tuple(findings.values())[-MAX_KEPT:]
+    """Drop the findings that ended over a day ago."""
+    return tuple(ended for ended in known if report.ended_at - ended.ended_at < DAY_S)[-MAX_KEPT:]
 
 
 def ended_section(
@@ -53,8 +42,8 @@ def ended_section(
         if any(is_under_prefix(past.lock.name, prefix) for prefix in report.prefixes)
     }
     rows: list[tuple[float, str, str, str]] = []
-    for finding, ended_at, watched in ended:
-        past = stored.pop(finding.hold, None) if finding.hold else None
+    for finding, ended_at, watched, fate in ended:
+        past = stored.pop(finding.hold, None) if finding.hold and fate is Fate.ENDED else None
         # The watch timed the hold, but only the history knows whether `revoke` ended it.
         timed, explained = watched or past, past or watched
         rows.append(
@@ -62,7 +51,7 @@ def ended_section(
                 timed.ended_at if timed else ended_at,
                 link(finding.lock.name) if finding.lock else finding.kind.value,
                 format_hold_length(timed) if timed else EMPTY_CELL,
-                explained.ending.value if explained else EMPTY_CELL,
+                explained.ending.value if explained else fate.value,
             )
         )
     rows += (

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.core.analysis.across_runs.resolved import Fate
 from lockdoctor.core.evidence.cluster_changes import (
     SIMULTANEOUS_WITHIN_S,
     ClusterChange,
@@ -105,12 +106,13 @@ class ScanHealth(Struct, frozen=True, kw_only=True):
 
 
 class EndedFinding(NamedTuple):
-    """A finding that a continuous scan has shown, and whose hold or leases have ended since."""
+    """A finding that a continuous scan has shown, and that is over."""
 
     finding: PriorFinding
     ended_at: float
     past: PastHold | None
     """The hold's length and ending; None unless the watch saw it end."""
+    fate: Fate = Fate.ENDED
 
 
 class LiveState(Struct, frozen=True, kw_only=True):

@@ -367,6 +367,19 @@ STUCK_VERDICTS = frozenset(
 )
 """The verdicts for a lock that is not being released. Later releases show that it is fixed."""
 
+LONG_HOLD_VERDICTS = LOCK_LEAKS | {
+    VerdictKind.ETERNAL_LOCK,
+    VerdictKind.RESET_BY_ELECTIONS,
+    VerdictKind.STALLED_HOLDER,
+}
+"""The verdicts for a lock that has been held too long."""
+
+
+def is_stuck(kind: VerdictKind) -> bool:
+    """Return whether a verdict says that a lock is not being released."""
+    return kind in STUCK_VERDICTS or kind in LONG_HOLD_VERDICTS
+
+
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 """The verdicts for session leaks. They also get evidence on the process that owns the sessions."""
 

@@ -23,7 +23,6 @@ from lockdoctor.commands.check.notify.model import (
     UNLEASED_SUBJECT,
     Notification,
     incident_of,
-    is_stuck,
     make_note,
     subject_of,
 )
@@ -33,10 +32,10 @@ from lockdoctor.commands.check.summary import (
     format_exceeded_limit,
     recent_changes,
 )
+from lockdoctor.core.analysis.across_runs.recurring import find_causing_hold
 from lockdoctor.core.analysis.leaders import MAX_HANDOVER_S
 from lockdoctor.core.evidence.cluster_changes import Disruption, LeaderEnded, RegistrationsEnded
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
-from lockdoctor.core.evidence.holds import KeptOut
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.formatting import brief_name, display_name, safe
@@ -162,7 +161,7 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
     if audience.is_people and kind is VerdictKind.BLOCKED_QUEUE:
         kind = VerdictKind.LEAKED_LOCK
     subject, lock_name = _identify(kind, finding, report)
-    word, hold = status.verdict_status(verdict), _find_causing_hold(finding)
+    word, hold = status.verdict_status(verdict), find_causing_hold(finding)
     return Notification(
         subject=subject,
         incident=subject if lock_name is None else incident_of(kind, lock_name),
@@ -229,20 +228,6 @@ def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str,
             return subject_of(kind, None), None
     prefix = finding_prefix(finding, report) or b""
     return subject, group if is_under_prefix(group, prefix) else prefix
-
-
-def _find_causing_hold(finding: Finding) -> Hold | None:
-    """Return the hold that causes a finding; None if the finding can outlast the current holder."""
-    verdict, report = finding
-    if report is None or report.lock.holder is None:
-        return None
-    # A queue can also be blocked by a series of holders, none of which is the cause by itself.
-    if verdict.kind is VerdictKind.BLOCKED_QUEUE:
-        is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
-        is_cause = is_kept_out or report.leak or report.lock.foreign_holder
-        return report.lock.holder.hold if is_cause else None
-    is_cause = is_stuck(verdict.kind) and verdict.key == report.lock.holder.key
-    return report.lock.holder.hold if is_cause else None
 
 
 def _list_notes(check: CheckResult) -> Iterator[Notification]:

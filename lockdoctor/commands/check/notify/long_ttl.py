@@ -12,12 +12,13 @@ import math
 from msgspec.structs import replace
 
 from lockdoctor.commands.check.digest import digest
-from lockdoctor.commands.check.notify.model import Notification, is_stuck, make_note
+from lockdoctor.commands.check.notify.model import Notification, make_note
 from lockdoctor.core.evidence.renewals import LongTtl
 from lockdoctor.core.formatting import brief_name, duration, format_datetime, format_hold_time
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
 from lockdoctor.core.locks.durations import MINUTE_S, format_duration
 from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import is_stuck
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.unknown_keys import directory_of
 from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal

@@ -8,13 +8,18 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckResult, Health
-from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import Hold, Lock
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.notifications import Incident, Notified
-from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, AlertStage, VerdictKind
+from lockdoctor.core.model.verdict import (
+    LONG_HOLD_VERDICTS,
+    SESSION_VERDICTS,
+    AlertStage,
+    VerdictKind,
+    is_stuck,
+)
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
 
@@ -43,11 +48,6 @@ def subject_of(kind: VerdictKind, lock_name: bytes | None) -> str:
 
 
 SESSIONS_SUBJECT = subject_of(VerdictKind.LEAKED_SESSION, None)
-
-
-def is_stuck(kind: VerdictKind) -> bool:
-    """Return whether a verdict says that a lock is not being released."""
-    return kind in STUCK_VERDICTS or kind in LONG_HOLD_VERDICTS
 
 
 def incident_of(kind: VerdictKind, lock_name: bytes) -> str:

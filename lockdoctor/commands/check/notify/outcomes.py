@@ -29,27 +29,23 @@ from lockdoctor.commands.check.notify.model import (
     FindingOutcome,
     Notification,
     incident_of,
-    is_stuck,
     subject_of,
 )
 from lockdoctor.core.analysis.accepted_findings import Acceptance
-from lockdoctor.core.analysis.across_runs.resolved import RemainingKeys
+from lockdoctor.core.analysis.across_runs.resolved import MAX_MISSING_S, Fate, Remains
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import count, format_hold_time, safe
 from lockdoctor.core.locks.alarms import KNOWN_ALARMS
-from lockdoctor.core.locks.durations import DAY_S, HOUR_S, format_duration
+from lockdoctor.core.locks.durations import DAY_S, format_duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.locks.policy import LIMITS, is_under_prefix
 from lockdoctor.core.locks.recipes.go_etcd_lock import WRITERS_PREFIX
 from lockdoctor.core.model.hold_lengths import PastHold, family_pattern
 from lockdoctor.core.model.notifications import TrackedFinding
-from lockdoctor.core.model.verdict import Accepted, VerdictKind
+from lockdoctor.core.model.verdict import Accepted, VerdictKind, is_stuck
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.status import verdict_status
-
-MAX_MISSING_S = HOUR_S
-"""How long a finding stays open when checks no longer report it and cannot tell why."""
 
 MAX_WITHOUT_WAITER_S = 7 * DAY_S
 """
@@ -78,7 +74,7 @@ class OutcomeFinder:
 
     def __init__(self, check: CheckResult, audience: Audience) -> None:
         self._check, self._report, self._audience = check, check.report, audience
-        self._remaining = RemainingKeys(check.report.keys)
+        self._remains = Remains(check.report.keys)
 
     @property
     def is_complete(self) -> bool:
@@ -95,15 +91,14 @@ class OutcomeFinder:
 
         `missing_s` is how long complete checks have not reported the finding.
         """
-        is_overdue = missing_s >= MAX_MISSING_S
         if hidden := self._name_hidden_part(tracked):
             reason = f"may not have ended: this check can no longer read {hidden}"
             return self._find_setting(tracked) or still_open(reason)
         # Wait before closing a finding that this check does not cover. With a shared history,
         # another host with a different config file may still check it.
         if not self.covers(tracked):
-            return not_reported("is not checked anymore") if is_overdue else None
-        if tracked.hold and self._remaining.has_ended(tracked.hold):
+            return not_reported("is not checked anymore") if missing_s >= MAX_MISSING_S else None
+        if tracked.hold and self._remains.judge([tracked.hold]) is Fate.ENDED:
             # After a force-release, the next holder may be another abandoned Lock call. Keep the
             # finding open if the same waiters are still blocked.
             if (stuck := self._count_stuck_waiters(tracked)) and not self._find_setting(tracked):
@@ -113,17 +108,34 @@ class OutcomeFinder:
         if outcome := self._find_setting(tracked) or self._find_successor(tracked):
             return outcome
         if (group := self._find_group(tracked)) is not None:
-            return _follow_group(tracked, set(group), missing_s)
-        if tracked.hold is None or any(map(self._remaining.has_ended, tracked.cycle_holds)):
+            return self._follow_group(tracked, set(group), missing_s)
+        holds = (tracked.hold, *tracked.cycle_holds) if tracked.hold else ()
+        lock = self._locks.get(tracked.lock_name or b"")
+        fate = self._remains.judge(holds, lock=lock, missing_s=missing_s)
+        if fate is Fate.ENDED:
             return FindingOutcome(event=Event.ENDED)
         # An unrelated key that blocks a mutex is reported only while a client is waiting. If that
         # key still exists, it will block the next client, so keep the finding open.
-        _, queue_name = self._check.policy.recipes.match_key(self._remaining.by_hold[tracked.hold])
+        _, queue_name = self._check.policy.recipes.match_key(self._remains.by_hold[holds[0]])
         if queue_name != tracked.lock_name:
             reason = "has had no caller for a week, but the key that blocked it still exists"
             return not_reported(reason) if missing_s >= MAX_WITHOUT_WAITER_S else None
-        is_closed = is_overdue or self._is_healthy(tracked)
-        return not_reported("is still held, but has no finding") if is_closed else None
+        return not_reported("is still held, but has no finding") if fate else None
+
+    def _follow_group(
+        self, tracked: TrackedFinding, alive: set[int], missing_s: float
+    ) -> FindingOutcome | None:
+        """Return the outcome of a session leak or a pile-up, whose members may still exist."""
+        reported = alive if tracked.members is None else tracked.members
+        left = len(alive & reported)
+        fate = self._remains.judge(members=(left, len(reported)), missing_s=missing_s)
+        if fate is Fate.ENDED:
+            return FindingOutcome(event=Event.ENDED)
+        noun, state = ("lock", "held") if tracked.lock_name else ("keyless lease", "kept alive")
+        if tracked.members is None:
+            return not_reported(f"may still have {count(left, noun)} {state}")
+        reason = f"still has {left:,} of {count(len(reported), noun)} {state}"
+        return fate and (still_open if fate is Fate.NOT_GROWING else not_reported)(reason)
 
     def _name_hidden_part(self, tracked: TrackedFinding) -> str | None:
         """
@@ -136,11 +148,6 @@ class OutcomeFinder:
         if self._report.cluster.alarms is not None:
             return None
         return "etcd's alarms" if tracked.subject in map(alarm_subject, KNOWN_ALARMS) else None
-
-    def _is_healthy(self, tracked: TrackedFinding) -> bool:
-        """Return whether this check has evidence that a finding's lock is healthy."""
-        lock = self._locks.get(tracked.lock_name or b"")
-        return lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
 
     def list_members(
         self, notification: Notification, before: TrackedFinding | None
@@ -270,7 +277,7 @@ class OutcomeFinder:
         before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
         changed = sorted(key for key in before.keys() | now if before.get(key) != now.get(key))
         if changed == ["max_hold"] and "max_hold" in now and tracked.hold:
-            is_within = self._is_healthy(tracked)
+            is_within = lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
             limit = f"new limit of {now['max_hold']}"
             return not_reported(f"is within its {limit}" if is_within else f"has a {limit}")
         texts = (f"{key} = {now[key]}" if key in now else f"no {key}" for key in changed)
@@ -365,29 +372,6 @@ class OutcomeFinder:
         for past in self._report.ended_holds.values():
             by_name.setdefault(past.lock.name, []).append(past)
         return by_name
-
-
-def _follow_group(
-    tracked: TrackedFinding, alive: set[int], missing_s: float
-) -> FindingOutcome | None:
-    """
-    Return the outcome of a session leak or a pile-up, based on how many of its members remain.
-
-    The verdict disappears as soon as the group stops growing, even if all the leaked sessions or
-    locks still exist.
-    """
-    reported = tracked.members
-    left = len(alive if reported is None else alive & reported)
-    if not left:
-        return FindingOutcome(event=Event.ENDED)
-    noun, state = ("lock", "held") if tracked.lock_name else ("keyless lease", "kept alive")
-    if reported is None:
-        return not_reported(f"may still have {count(left, noun)} {state}")
-    reason = f"still has {left:,} of {count(len(reported), noun)} {state}"
-    if 2 * left > len(reported):
-        return still_open(reason)
-    # At least half are gone. Wait for one more check, because the rest may be about to expire.
-    return not_reported(reason) if missing_s else None
 
 
 def _format_setting(value: object) -> str:

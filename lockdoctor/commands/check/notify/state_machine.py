@@ -47,7 +47,6 @@ from lockdoctor.commands.check.notify.model import (
     FindingOutcome,
     Notification,
     incident_of,
-    is_stuck,
     subject_of,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder, not_reported, still_open
@@ -69,7 +68,7 @@ from lockdoctor.core.model.notifications import (
     Incident,
     TrackedFinding,
 )
-from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, VerdictKind
+from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, VerdictKind, is_stuck
 
 MAX_FURTHER_MESSAGES = 3
 """

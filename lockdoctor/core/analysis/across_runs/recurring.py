@@ -22,8 +22,14 @@ from lockdoctor.core.model.hold_lengths import (
 )
 from lockdoctor.core.model.prior_runs import PriorFinding, PriorRuns
 from lockdoctor.core.model.run_record import FindingSeen
-from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind, first_evidence
-from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.model.verdict import (
+    FLAGGING_VERDICTS,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+    is_stuck,
+)
+from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 
 
@@ -53,6 +59,20 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     return FindingSeen(
         verdict.kind, verdict.lock, hold, report.critical_for, is_in_cycle=is_in_cycle
     )
+
+
+def find_causing_hold(finding: Finding) -> Hold | None:
+    """Return the hold that causes a finding; None if the finding can outlast the current holder."""
+    verdict, report = finding
+    if report is None or report.lock.holder is None:
+        return None
+    # A queue can also be blocked by a series of holders, none of which is the cause by itself.
+    if verdict.kind is VerdictKind.BLOCKED_QUEUE:
+        is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
+        is_cause = is_kept_out or report.leak or report.lock.foreign_holder
+        return report.lock.holder.hold if is_cause else None
+    is_cause = is_stuck(verdict.kind) and verdict.key == report.lock.holder.key
+    return report.lock.holder.hold if is_cause else None
 
 
 def add_family_history(report: LockReport, now: float) -> LockReport:

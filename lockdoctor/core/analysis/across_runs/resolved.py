@@ -6,9 +6,10 @@ leak again. So a finding counts as fixed only after later holds have been releas
 run passes it on to the next as a pending finding.
 """
 
+import enum
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 
 from msgspec.structs import asdict, replace
@@ -18,6 +19,7 @@ from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.queue_activity import WatchedEnd
 from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.locks.durations import HOUR_S
 from lockdoctor.core.locks.grouping import queue_of_key
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, LockId, LockKey
@@ -37,15 +39,53 @@ One is not enough, because a deploy also looks like a release.
 """
 
 
-class RemainingKeys:
-    """Decides whether a finding's hold has ended. Reports and notifications both use this."""
+MAX_MISSING_S = HOUR_S
+"""How long a finding stays open when runs no longer report it and cannot tell why."""
+
+
+class Fate(enum.Enum):
+    """What has become of a finding that a run no longer reports, in the live page's words."""
+
+    ENDED = "resolved"
+    CLEARED = "no longer reported"
+    """The hold goes on, but it is healthy, or has long had no finding."""
+    NOT_GROWING = "no longer growing"
+    """Most of the group's sessions or locks are still there."""
+    MOSTLY_GONE = "mostly gone"
+
+
+class Remains:
+    """Decides whether a finding has ended. Reports, notifications and the live page all use it."""
 
     def __init__(self, keys: Iterable[LockKey]) -> None:
         self._keys = keys
 
-    def has_ended(self, hold: Hold) -> bool:
-        """Return whether a hold's key is gone. A change of verdict alone does not end a hold."""
-        return hold not in self.by_hold
+    def judge(
+        self,
+        holds: Collection[Hold] = (),
+        members: tuple[int, int] | None = None,
+        lock: LockReport | None = None,
+        missing_s: float = 0.0,
+    ) -> Fate | None:
+        """
+        Return the fate of a finding that is missing from a run; None if it is too early to say.
+
+        Args:
+            holds: The hold that causes it, or those of its cycle. A change of verdict ends none.
+            members: For a group of sessions or locks, how many are left, and how many there were.
+            lock: The run's report on the finding's lock.
+            missing_s: How long it has been missing.
+        """
+        if members is not None:
+            left, total = members
+            if 2 * left > total:
+                return Fate.NOT_GROWING
+            # If some are left, wait for one more run, because they may be about to expire.
+            return Fate.ENDED if not left else Fate.MOSTLY_GONE if missing_s else None
+        if not holds or any(hold not in self.by_hold for hold in holds):
+            return Fate.ENDED
+        is_healthy = lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
+        return Fate.CLEARED if is_healthy or missing_s >= MAX_MISSING_S else None
 
     @cached_property
     def by_hold(self) -> dict[Hold, LockKey]:
@@ -70,7 +110,7 @@ class FindingResolver:
         self.pending: list[PriorFinding] = []
         """The findings that are gone, but not known to be fixed."""
         self._reports, self._data = reports, data
-        self._remaining = RemainingKeys(data.current_keys)
+        self._remains = Remains(data.current_keys)
         self._other_findings = [verdict for verdict in other_verdicts if verdict.is_finding]
         prior_runs = data.prior_runs
         earlier = [
@@ -79,7 +119,9 @@ class FindingResolver:
         ]
         for finding in earlier:
             if finding.lock is None:
-                if not self._other_findings and have_leases_ended(finding, data):
+                members = len(select_live_leases(finding, data)), len(finding.leases)
+                is_over = finding.leases and self._remains.judge(members=members) is Fate.ENDED
+                if is_over and not self._other_findings:
                     self.resolved.append(ResolvedFinding(**asdict(finding)))
             # If the lock has a new finding, that replaces the old one.
             elif finding.hold is not None and finding.lock not in self._locks_with_findings:
@@ -97,7 +139,7 @@ class FindingResolver:
                 for past in record.holds
                 if past.ending is Ending.FORCE_RELEASED and past.ended_at > prior_runs.compared_at
                 if past.hold.key.startswith(prefixes)
-                if self._remaining.has_ended(past.hold)  # a quarantined key may still be there
+                if past.hold not in self._remains.by_hold  # a quarantined key may still be there
                 # A key freed with --kind lock gets no finding here, even if it leaks again.
                 if past.lock.name not in self._unproven_names
             )
@@ -105,7 +147,7 @@ class FindingResolver:
     def _resolve(self, finding: PriorFinding, lock: LockId, hold: Hold) -> None:
         """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
         now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
-        if not self._remaining.has_ended(hold):
+        if self._remains.judge([hold]) is not Fate.ENDED:
             # The key still exists, but keep tracking the finding in two cases:
             # - The hold is expiring, so it is about to end.
             # - The key has no lease and has blocked a mutex, so it will also block the next caller.
@@ -222,18 +264,21 @@ class FindingResolver:
         return {lock.lock.id for lock in reports if lock.verdict.kind is VerdictKind.EXPIRING}
 
 
-def have_leases_ended(finding: PriorFinding, data: ScanData) -> bool:
-    """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
-    sessions = data.sessions
-    if not (sessions.was_listed and finding.leases):
-        return False
-    # A lease that etcd no longer lists is gone. The others need a sample.
-    listed = set(finding.leases).intersection(sessions.listed)
+def select_live_leases(finding: PriorFinding, data: ScanData) -> set[LeaseId]:
+    """Return the leases of a finding that are not known to be gone or overdue."""
+    sessions, leases = data.sessions, set(finding.leases)
+    if finding.kind is VerdictKind.LOCK_PILE_UP:  # a lease can outlive its lock
+        cached = (key for key, _ in (data.cached.skipped if data.cached else ()))
+        return leases.intersection(key.lease_id for key in (*data.current_keys, *cached))
+    if not sessions.was_listed:
+        return leases
+    # A lease that was in none of the run's lists is gone. The others need a sample.
+    listed = leases - leases.difference(sessions.listed, sessions.first_listed_at, sessions.keyless)
     # These findings are about leases that are already dead but still listed, so they end only
     # when the leases leave the list.
     if finding.kind in {VerdictKind.OVERDUE, VerdictKind.GHOST_LEASE}:
-        return not listed
-    return all(_is_dead(lease_id, data) for lease_id in listed)
+        return listed
+    return {lease_id for lease_id in listed if not _is_dead(lease_id, data)}
 
 
 def _is_dead(lease_id: LeaseId, data: ScanData) -> bool:
