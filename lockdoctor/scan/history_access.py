@@ -29,6 +29,7 @@ from lockdoctor.core.analysis.follow_up import (
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.shared_sessions import list_shown_sharing
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.holds import MovesByExpiry
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.interfaces import History, MemberStatus
 from lockdoctor.core.locks.leases import LeaseId, Sample
@@ -199,6 +200,7 @@ class RunHistory:
             lock.lock.holder
             for lock in report.lock_groups
             if any(found.severity and found.kind in FLAGGING_VERDICTS for found in lock.verdicts)
+            if not isinstance(lock.verdict.reason, MovesByExpiry)  # see `identify_finding`
             # Remember holds without keepalives too. Otherwise such a hold would stop being a
             # finding in the last minute of its TTL.
             if self._request.policy.is_alerting or lock.slow_expiry

@@ -7,7 +7,13 @@ from functools import cached_property
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
+from lockdoctor.core.evidence.holds import (
+    KeptOut,
+    MovesByExpiry,
+    ReportedBefore,
+    SeenInEarlierRuns,
+    UsualLength,
+)
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
@@ -54,6 +60,9 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
         or any(isinstance(fact, KeptOut | NotRenewed | SlowExpiry) for fact in verdict.evidence)
     ):
         subject = holder.key  # waiters come and go, but the finding stays the same
+    # No hold causes this one. If one were flagged for it, its expiry would pass for a recovery.
+    if isinstance(verdict.reason, MovesByExpiry):
+        subject = None
     holds = (key.hold for key in keys if key.key == subject)
     hold, is_in_cycle = next(holds, None), bool(report.cycle)
     return FindingSeen(
