@@ -106,8 +106,8 @@ async function refresh() {
   }
   title = page.title;
   update(document.getElementById("clusters"), page.getElementById("clusters"));
+  applyFilter(page); // first, or its families would collapse for a moment, and the page would scroll to the top
   update(main, next);
-  applyFilter();
   return "live";
 }
 

@@ -11,8 +11,8 @@ function rememberFilter() {
 }
 
 // Hides the rows that lack any word of the filter. A family shows the locks that match.
-function applyFilter() {
-  const filter = document.getElementById("filter");
+function applyFilter(page) {
+  const filter = page.getElementById("filter");
   if (!filter) {
     return;
   }
@@ -24,7 +24,7 @@ function applyFilter() {
     const text = [...row.cells].map((cell) => cell.textContent).join(" ").toLowerCase();
     return words.every((word) => text.includes(word));
   };
-  const families = [...document.querySelectorAll("table.locks tbody")];
+  const families = [...page.querySelectorAll("table.locks tbody")];
   for (const family of families) {
     const [first, ...members] = family.rows;
     const showsAll = matches(first);
@@ -34,8 +34,8 @@ function applyFilter() {
     family.hidden = !showsAll && !hasMatch;
     family.classList.toggle("matched", hasMatch);
   }
-  document.getElementById("no-match").hidden = families.some((family) => !family.hidden);
-  document.getElementById("not-searched")?.toggleAttribute("hidden", words.length === 0);
+  page.getElementById("no-match").hidden = families.some((family) => !family.hidden);
+  page.getElementById("not-searched")?.toggleAttribute("hidden", words.length === 0);
 }
 
 async function copy(button) {
@@ -59,11 +59,11 @@ async function copy(button) {
 document.addEventListener("input", (event) => {
   if (event.target.id === "filter") {
     filterText = event.target.value;
-    applyFilter();
+    applyFilter(document);
     rememberFilter();
   }
 });
 window.addEventListener("hashchange", rememberFilter); // a link within the page makes a new history entry
 document.addEventListener("click", (event) => event.target.matches("button.copy") && copy(event.target));
 document.documentElement.classList.add("scripted");
-applyFilter();
+applyFilter(document);

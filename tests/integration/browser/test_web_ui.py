@@ -293,6 +293,29 @@ def test_filter_stays_and_applies_after_the_back_button(browser, site, fragment)
     assert read_filter(browser)[0] == ""
 
 
+@pytest.mark.parametrize("is_reloaded", [False, True], ids=["typed", "after F5"])
+def test_filtered_list_keeps_its_scroll_position_when_a_row_is_added(
+    browser, site, is_reloaded
+) -> None:
+    names = [b"/orders/%d" % number for number in range(1000, 1300)]
+    site.show(a_report(*map(a_healthy_lock, names)))
+    open_live(browser, site.url + "/")
+    browser.js("document.getElementById('filter').focus()")
+    browser.call("Input.insertText", text="/orders/11")
+    if is_reloaded:
+        browser.js("window.isOld = true")
+        browser.call("Page.reload")
+        wait_until(lambda: browser.js("!window.isOld && Boolean(window.live?.textContent)"))
+    browser.js("scrollTo(0, 1200)")
+    top_row = "document.elementFromPoint(800, 500).closest('tr').cells[0].textContent"
+    before = browser.js(top_row)
+
+    site.show(a_report(*map(a_healthy_lock, [*names, b"/orders/1"])))
+    wait_for_text(browser, "301 ")
+
+    assert (browser.js("scrollY"), browser.js(top_row)) == (1200, before)
+
+
 def test_filter_stays_and_applies_when_the_last_lock_goes_and_returns(browser, site) -> None:
     filter_locks(browser, site, "/aa")
 
