@@ -369,7 +369,7 @@ def _error_text(live_state: LiveState) -> str:
     """Say why a cluster cannot be read, and how old its report is; empty if it can."""
     error, last_at = live_state.health.error, live_state.health.last_success_at
     age = "" if last_at is None else f" Everything below is as of {format_datetime(last_at)}."
-    return f"{safe(error)}{age}" if error else ""
+    return f"{safe(error).removesuffix('.')}.{age}" if error else ""
 
 
 def _lock_link(view: PageView, lock: Lock) -> Markup:

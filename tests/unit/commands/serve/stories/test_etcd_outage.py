@@ -23,6 +23,13 @@ def test_outage_replaces_the_findings_in_the_banner(site, path):
     assert "as of" in banner
 
 
+@pytest.mark.parametrize("error", ["etcd has no leader", "etcd has no leader."])
+def test_error_ends_with_one_period(site, error):
+    site.show(everything(), error=error)
+
+    assert "etcd has no leader. Everything below" in site.get("/").text
+
+
 @pytest.mark.parametrize("error", [None, "etcd has no leader."])
 def test_server_that_keeps_trying_does_not_look_stopped(site, error):
     site.show(replace(everything(), started_at=NOON - 960), error=error)
