@@ -28,7 +28,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.model.verdict import Verdict, VerdictKind
+from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, SessionReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.html.builder import (
@@ -67,6 +67,7 @@ from lockdoctor.output.messages.findings import HOW_TO_TELL, cycle_lines, findin
 from lockdoctor.output.messages.groups import (
     Group,
     explain_group,
+    explain_own_hold,
     group_locks,
     has_several_findings,
 )
@@ -76,7 +77,8 @@ from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.output.messages.reasons import explain_session, explain_verdict
 from lockdoctor.output.messages.row_notes import build_finding_note
 from lockdoctor.output.messages.run_notes import describe_run
-from lockdoctor.output.messages.steps import Step
+from lockdoctor.output.messages.search_steps import find_process
+from lockdoctor.output.messages.steps import Purpose, Step
 from lockdoctor.output.messages.summary import (
     Message,
     alarm_messages,
@@ -284,7 +286,8 @@ def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Mark
     yield tag("h2", "Findings")
     share = max(MAX_NAMED, MAX_FINDINGS // len(groups))  # the banner links to the first few cards
     for group in groups:
-        yield _group_heading(group.verdict, explain_group(group, report))
+        text = f"{explain_group(group, report)} {_explain_every_hold(group)}"
+        yield _group_heading(group.verdict, text.rstrip())
         for lock in group.locks[:share]:
             yield _grouped_lock_card(lock, group, remarks, steps, title)
         yield _count_omitted(len(group.locks) - share, report)
@@ -293,8 +296,26 @@ def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Mark
     for finding, message in zip(findings[:MAX_FINDINGS], brief_messages(report), strict=False):
         yield _group_heading(finding.verdict, message.text)
         note = build_finding_note(finding, report).describe()
-        yield _card(finding, report, title, tag("p", note), message.lines)
+        own = list(_list_session_steps(finding, report, steps))
+        yield _card(finding, report, title, tag("p", note), message.lines, own)
     yield _count_omitted(len(findings) - MAX_FINDINGS, report)
+
+
+def _explain_every_hold(group: Group) -> str:
+    """Return what sets the holds of a cycle apart, if that is the same for all of them."""
+    texts = {explain_own_hold(lock) if lock.cycle else "" for lock in group.locks}
+    return texts.pop() if len(texts) == 1 else ""
+
+
+def _list_session_steps(finding: Finding, report: Report, shared: list[Step]) -> Iterator[Step]:
+    """Yield what ends a session leak. Freeing the locks leaves its sessions and its cause."""
+    if finding.verdict.kind in SESSION_LEAKS:
+        if report.local_processes is None:
+            text = "scan --local prints the command that revokes the dropped sessions."
+            search = find_process(report)
+            command = "" if search.command in (step.command for step in shared) else search.command
+            yield search._replace(command=command, text=text)
+        yield from (step for step in Block(finding, report).steps if step.purpose is Purpose.FIX)
 
 
 def _count_omitted(more: int, report: Report) -> Markup:
@@ -316,7 +337,9 @@ def _grouped_lock_card(
     """Build a card with what the lock's row, its group's heading and the shared steps omit."""
     report = remarks.report
     block = Block.of_lock(lock, report)
-    note = remarks.build_note(lock_row(lock), group).describe()
+    row_note, in_heading = remarks.build_note(lock_row(lock), group), _explain_every_hold(group)
+    own_remarks = tuple(remark for remark in row_note.remarks if remark != in_heading)
+    note = row_note._replace(remarks=own_remarks).describe()
     is_first = lock.cycle and lock.cycle.first_lock == lock.lock.name
     waits = bullet_list(cycle_lines(block.finding.verdict) if is_first else ())
     lines = [HolderLine("Limit", format_limit([lock])), *block.holder]

@@ -80,6 +80,19 @@ def test_deadlock_is_explained_once_with_one_command_and_each_wait():
     assert [text.count(words) for words in ("deadlocked", "revoke", "and waits for")] == [1, 1, 2]
 
 
+def test_what_all_holds_of_a_deadlock_have_in_common_is_said_once():
+    text = to_text(render(scan_cycle([b"/bins/1", b"/bins/2"])))
+
+    assert text.count("Leaked") == 1
+
+
+def test_session_leak_beside_a_lock_says_what_ends_it_and_that_the_code_must_be_fixed():
+    card = to_text(render(sampled(plant, b"/plant/")).rpartition("<article")[2])
+
+    assert "revokes the dropped sessions" in card
+    assert "close every session" in card
+
+
 def test_card_has_the_fact_on_its_holder_and_only_the_heading_explains_it():
     text = to_text(render(with_holds(TWELVE_HOLDS)))
 
