@@ -15,10 +15,11 @@ class Renewed(Evidence, frozen=True, tag="renewed"):
     """The time from the first sample to the last."""
     at_most_every_s: float | None
     """An upper bound on the mean time between renewals; None if fewer than two are proven."""
+    has_stopped: bool = False
 
     def sentence(self) -> str:
-        resets = f"{self.renewals:,}+ TTL resets"
-        return f"The lease is kept alive: {resets} in {duration(self.watched_s)}."
+        resets, verb = f"{self.renewals:,}+ TTL resets", "was" if self.has_stopped else "is"
+        return f"The lease {verb} kept alive: {resets} in {duration(self.watched_s)}."
 
 
 class NotRenewed(Evidence, frozen=True, tag="not-renewed"):

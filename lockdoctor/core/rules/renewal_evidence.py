@@ -140,6 +140,7 @@ def describe_renewals(trace: RenewalTrace) -> Renewed:
         trace.renewals,
         round_duration(trace.watched_s, math.ceil),
         every_s and round_duration(every_s, math.ceil),
+        has_stopped=not is_renewed(trace),
     )
 
 
