@@ -168,7 +168,7 @@ def _are_sessions_decided(data: ScanData) -> bool:
     """Return whether waiting for the keyless leases' keepalives could not change their verdict."""
     if not data.sessions.was_listed:
         return False
-    contexts, verdicts, _ = analyze_keyless_leases(data, ())
+    contexts, verdicts, *_ = analyze_keyless_leases(data, ())
     alive = [context for context in contexts if context.is_alive]
     proven = sum(
         bool(_trace_before_run(session.trace.lease_id, data).renewals) for session in alive

@@ -1,25 +1,33 @@
 """Apply the session rules to the data of a run, and to what recent runs saw of the same leases."""
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
+from lockdoctor.core.analysis.across_runs.resolved import Fate, Remains, select_live_leases
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import ScanData
-from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.inference.earlier_waiters import RECENT_S
 from lockdoctor.core.inference.lease_origin import group_by_origin
 from lockdoctor.core.inference.queue_activity import find_give_up_times
 from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.sample_spans import trailing_keyless_samples
+from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.model.prior_runs import PriorFinding
 from lockdoctor.core.model.recent_runs import SessionFacts
-from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.rules.lease_rules import analyze_expiry
+from lockdoctor.core.rules.program_facts import group_abandoned_sessions
 from lockdoctor.core.rules.session_context import ScanWindow, SessionContext
 from lockdoctor.core.rules.session_growth import count_closed
-from lockdoctor.core.rules.session_rules import analyze_sessions, find_replaced_leases
+from lockdoctor.core.rules.session_rules import (
+    MAX_LISTED_CAUSES,
+    analyze_sessions,
+    find_replaced_leases,
+)
 
 MAX_ORIGIN_GROUPS = 3
 """A verdict groups leaked sessions by origin, and lists at most this many groups."""
@@ -32,42 +40,85 @@ class SessionAnalysis(NamedTuple):
     verdicts: list[Verdict]
     facts: SessionFacts | None
     """The facts to store for follow-ups; None in `check` and `serve`, or without a lease list."""
+    pending: list[PriorFinding]
 
 
 def analyze_keyless_leases(
     data: ScanData, analyzers: Collection[PrefixAnalyzer]
 ) -> SessionAnalysis:
     """Analyze the keyless leases together: session leaks, and leases that etcd fails to expire."""
-    contexts = list(_build_session_contexts(data, analyzers))
     # A keyless lease has no name to match a rule with, so the empty name selects the defaults.
     thresholds = data.policy.thresholds_for(b"")
+    recalled = dict(_recall_leaks(data, analyzers, thresholds.pile_up))
+    contexts = list(_build_session_contexts(data, analyzers, recalled))
     window = ScanWindow(
         data.started_at, data.watched_s, data.sessions.first_count, data.sessions.last_listed_at
     )
     leaks = analyze_sessions(contexts, thresholds, window, data.prior_runs, data.creators)
-    verdicts = [_add_origin_evidence(_recall_source(verdict, data), data) for verdict in leaks]
+    verdicts = [_add_origin_evidence(verdict, data) for verdict in leaks]
+    # A run that could not read the sessions has no verdict, but must not forget them. Nor must one
+    # that falls between two requests of a slow leak.
+    pending = [
+        leak
+        for leak, left in recalled.items()
+        if verdicts or len(left) >= MIN_NEW_SESSIONS or data.ended_at - leak.since_at < RECENT_S
+    ]
+    if verdicts and data.is_monitor:
+        pending = list(_follow_leaks(contexts, pending, thresholds.pile_up, data))
     # `still_listed` reveals ghost leases: those that etcd lists although a sample found them gone.
     verdicts += analyze_expiry(data.traces, data.sessions.keyless, data.sessions.still_listed)
-    return SessionAnalysis(contexts, verdicts, _collect_facts(contexts, window, data))
+    return SessionAnalysis(contexts, verdicts, _collect_facts(contexts, window, data), pending)
 
 
-def _recall_source(verdict: Verdict, data: ScanData) -> Verdict:
+def _find_reused_leases(data: ScanData, analyzers: Iterable[PrefixAnalyzer]) -> set[LeaseId]:
+    """Return the leases that are in use, like a pool's, or that of a standby that tries again."""
+    attempts = Counter(key.lease_id for keys in data.earlier_waiters.values() for key in keys)
+    created = sum((Counter(one.activity.keys_created) for one in analyzers), Counter[LeaseId]())
+    attempts.update(created)
+    attempts.update(data.sessions.at_start.intersection(created))  # older than this attempt
+    # A sample of a new lease may have caught the key of its only attempt.
+    with_keys = {key.lease_id for key in data.current_keys} | (data.sessions.in_use - set(created))
+    return {lease for lease, count in attempts.items() if count > 1} | with_keys
+
+
+def _recall_leaks(
+    data: ScanData, analyzers: Iterable[PrefixAnalyzer], pile_up: int
+) -> Iterator[tuple[PriorFinding, set[LeaseId]]]:
     """
-    Name the lock that the previous check found behind a session leak, if this one found none.
+    Yield the leaks that a monitor follows, each with its sessions that are still there and unused.
 
-    A check finds the waiters that gave up in old revisions, which a compaction removes. The lock is
-    named only while every reported session is still there: after its service has restarted, the
-    remaining sessions may be another team's.
+    Once the requests stop, nothing new shows such a leak, and a compaction removes the old waiters.
+    A new `pile_up` ends it, since that is how the user says that the sessions are a pool.
     """
-    leak = verdict.reason
-    if not (data.policy.is_alerting and isinstance(leak, SessionLeak)) or leak.locks:
-        return verdict
-    for prior in data.prior_runs.findings:
-        if prior.source_lock and data.sessions.keyless.issuperset(prior.leases):
-            named = replace(leak, locks=(prior.source_lock,))
-            evidence = tuple(named if fact is leak else fact for fact in verdict.evidence)
-            return replace(verdict, reason=named, evidence=evidence)
-    return verdict
+    leaks = [one for one in data.prior_runs.pending if one.pile_up == pile_up]
+    reused = _find_reused_leases(data, analyzers) if leaks else set()
+    for leak in leaks:
+        left = select_live_leases(leak, data) - reused
+        if Remains(()).judge(members=(len(left), len(leak.leases))) is Fate.NOT_GROWING:
+            yield leak, left
+
+
+def _follow_leaks(
+    contexts: Iterable[SessionContext],
+    recalled: Iterable[PriorFinding],
+    pile_up: int,
+    data: ScanData,
+) -> Iterator[PriorFinding]:
+    """Yield the sessions that gave up on each lock, for the monitor's next run."""
+    known = {leak.lock: leak for leak in recalled}
+    for name, leases in group_abandoned_sessions(contexts, data.prior_runs)[:MAX_LISTED_CAUSES]:
+        lock = LockId(name, Recipe.GO_MUTEX)
+        # Without a new session, keep the ended ones too, to tell when most are gone.
+        if lock not in known or not leases.issubset(known[lock].leases):
+            known[lock] = PriorFinding(
+                kind=VerdictKind.LEAKED_SESSION,
+                lock=lock,
+                leases=tuple(sorted(leases)),
+                pile_up=pile_up,
+                since_at=data.ended_at,
+                runs=1,
+            )
+    yield from known.values()
 
 
 def _add_origin_evidence(verdict: Verdict, data: ScanData) -> Verdict:
@@ -114,7 +165,9 @@ def _find_single_uses(
 
 
 def _build_session_contexts(
-    data: ScanData, analyzers: Collection[PrefixAnalyzer]
+    data: ScanData,
+    analyzers: Collection[PrefixAnalyzer],
+    leaks: Mapping[PriorFinding, set[LeaseId]],
 ) -> Iterator[SessionContext]:
     """Yield a SessionContext for every lease whose last sample found no keys attached."""
     lost_key_at = _find_single_uses(data, analyzers)
@@ -126,6 +179,8 @@ def _build_session_contexts(
         }
         gave_up.update(*(queue.gave_up_at for queue in activity.active.values()))
     gave_up_on, left_open = _recall_give_ups(data)
+    gave_up_on |= {lease: leak.lock.name for leak in leaks if leak.lock for lease in leaks[leak]}
+    leaked = {*leases for leases in leaks.values() if len(leases) >= MIN_NEW_SESSIONS}
     gave_up_on |= _find_abandoned_locks(data, analyzers)
     # A pooled session may have acquired a lock since its last sample.
     keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
@@ -163,7 +218,8 @@ def _build_session_contexts(
             # Whether the client kept renewing the lease after losing its key, instead of closing
             # it.
             is_left_open=trace.renewals_since(lost_key_at.get(lease_id, math.inf)) > 0
-            or (was_keyless_before_run and lease_id in left_open),
+            or (was_keyless_before_run and lease_id in left_open)
+            or lease_id in leaked,
             needed_window_s=needed_window_s(last, needed=1),  # to prove one keepalive
         )
 

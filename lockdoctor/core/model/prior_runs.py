@@ -112,8 +112,8 @@ class PriorFinding(Struct, frozen=True, kw_only=True):
     """For a finding on a lock, the hold that it was about; None if that was not stored."""
     leases: tuple[LeaseId, ...] = ()
     """The leases of a finding that is not about one lock, or else its lock's `critical_for`."""
-    source_lock: bytes | None = None
-    """For a session leak, the lock whose waiters leaked the most sessions."""
+    pile_up: int = 0
+    """For a pending session leak, the setting under which it was reported."""
     since_at: float
     runs: int
     """The number of consecutive runs that reported the finding, including the last run."""
@@ -220,11 +220,12 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """
     What the run of `last_findings` passed on for later runs to keep tracking.
 
-    There are three sorts:
+    There are four sorts:
 
     - Recently lost locks, and queues with expiring waiters. These matter only if they recur.
     - Findings that have ended, but are not yet known to be fixed.
     - A `blocked-queue` without a hold: when a run of any command last saw a waiter of the lock.
+    - A `leaked-session` on a lock: the sessions of a reported leak that gave up on it.
     """
     losses: tuple[PriorFinding, ...] = ()
     """The locks that any run saw lost in the last LOSS_REPORTED_FOR_S, whatever its settings."""

@@ -52,8 +52,6 @@ class FindingSeen(NamedTuple):
     at: float | None = None
     """When the finding opened, or a lost lock expired; None for the start of the run."""
     is_in_cycle: bool = False
-    source_lock: bytes | None = None
-    """For a session leak, the lock whose waiters leak the most sessions."""
 
 
 class ListedLeases(Struct, frozen=True, kw_only=True):

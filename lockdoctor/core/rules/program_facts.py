@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
@@ -56,11 +57,18 @@ def find_locks_that_leak_sessions(
     only test that attributes a session leak to a lock. Old sessions do not count, because a healthy
     standby keeps one session open and retries with it.
     """
+    leases_by_lock = group_abandoned_sessions(sessions, prior_runs)
+    return tuple(name for name, leases in leases_by_lock if len(leases) >= MIN_NEW_SESSIONS)
+
+
+def group_abandoned_sessions(
+    sessions: Iterable[SessionContext], prior_runs: PriorRuns
+) -> list[tuple[bytes, set[LeaseId]]]:
+    """Return each lock with the new, idle sessions that gave up on it, the most first."""
     new = {lease for listing in prior_runs.listings for lease in listing.new}
-    left_open = Counter(
-        session.gave_up_on
-        for session in sessions
-        if session.gave_up_on is not None and session.is_idle
-        if session.is_new or session.trace.lease_id in new
-    )
-    return tuple(name for name, count in left_open.most_common() if count >= MIN_NEW_SESSIONS)
+    leases_by_lock: dict[bytes, set[LeaseId]] = {}
+    for session in sessions:
+        is_new = session.is_new or session.is_left_open or session.trace.lease_id in new
+        if session.gave_up_on is not None and is_new and session.is_idle:
+            leases_by_lock.setdefault(session.gave_up_on, set()).add(session.trace.lease_id)
+    return sorted(leases_by_lock.items(), key=lambda item: -len(item[1]))

@@ -52,7 +52,7 @@ class SessionContext(Struct, frozen=True, kw_only=True):
     """
     Whether the client left the session open after it was no longer needed.
 
-    This run or a recent one must have seen all of these, in order:
+    A monitor may recall that. Otherwise this run or a recent one must have seen, in order:
 
     - The lease was granted.
     - Its only lock attempt gave up, or its key was moved to another lease.
@@ -70,8 +70,8 @@ class SessionContext(Struct, frozen=True, kw_only=True):
 
     @property
     def is_unused(self) -> bool:
-        """Whether the lease is new or had no key in this run. Any other lease was in use."""
-        return self.is_new or self.was_keyless
+        """Whether the lease is new, abandoned, or had no key in this run. Any other was in use."""
+        return self.is_new or self.was_keyless or self.is_left_open
 
     @property
     def is_idle(self) -> bool:

@@ -16,7 +16,6 @@ from lockdoctor.core.evidence.holds import (
 )
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
-from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Hold, LockId
 from lockdoctor.core.model.hold_lengths import (
@@ -47,9 +46,7 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
         report: The lock that the finding is about; None if it is not about one lock.
     """
     if report is None:
-        names = verdict.reason.locks if isinstance(verdict.reason, SessionLeak) else ()
-        source_lock = next(iter(names), None)
-        return FindingSeen(verdict.kind, None, leases=verdict.leases, source_lock=source_lock)
+        return FindingSeen(verdict.kind, None, leases=verdict.leases)
     # The finding may be about a key that is gone by now, so include the holds that ended.
     keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
     subject, holder = verdict.key, report.lock.holder
