@@ -53,6 +53,8 @@ jobs:
             stages: slow_table monitoring stories real_life
           - name: The previous release, coverage and simulated clusters
             stages: all_macos compare coverage long_simulation answers # coverage includes `slow`
+          - name: Every alarm, on a fake clock and in real time
+            stages: alarms real_alarms
           - name: The newest libraries, and each release of etcd
             stages: newest all_etcds
     env:

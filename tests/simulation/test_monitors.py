@@ -1,0 +1,85 @@
+"""
+Monitors that were running before a fault report it in time, until the fix, and end it once.
+
+These tests play the rows that once failed. The stage `alarms` plays all, at several times.
+"""
+
+import pytest
+
+from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
+from tests.simulation.monitors import faults, look_alikes
+from tests.simulation.monitors.faults import ETCD_ALARM, FAULTS
+from tests.simulation.monitors.play import CHECK, SERVE, Times, play
+from tests.simulation.monitors.promises import count_alarms, is_excused, judge, play_row
+from tests.support.paths import ROOT
+
+SHORT = Times(start_s=-340.0, edit_s=400.0, change_s=480.0, fix_s=1000.0, end_s=1120.0)
+"""For `serve`, which costs the most CPU. It has a rollover in each stage but the last."""
+
+
+def name(value):
+    return getattr(value, "__name__", None)
+
+
+def test_every_finding_has_a_row():
+    findings = {kind.value for kind in VerdictKind if kind not in HARMLESS_VERDICTS}
+
+    assert {kind for row in FAULTS for kind in row.findings} == {*findings, ETCD_ALARM}
+
+
+@pytest.mark.parametrize("row", [row for row in FAULTS if row.excuses], ids=name)
+def test_manual_names_each_exception(row):
+    for excuse in row.excuses:
+        page = (ROOT / "docs" / excuse.page).read_text(encoding="utf-8")
+
+        assert excuse.words in " ".join(page.split())
+
+
+@pytest.mark.parametrize(
+    ("row", "monitor"),
+    [
+        (faults.StalledByKey, CHECK),
+        (faults.AbandonedSessions, CHECK),
+        (faults.ExpiringWaiters, CHECK),
+        (faults.LeakOnBusyEtcd, CHECK),
+        (faults.OverdueLease, CHECK),
+        (faults.StalledByKey, SERVE),
+        (faults.StalledByPage, SERVE),
+        (faults.AbandonedSessions, SERVE),
+        (faults.SessionPileUp, SERVE),
+        (faults.SelfDeadlock, SERVE),
+        (faults.ExpiringWaiters, SERVE),
+        (faults.LockPileUp, SERVE),
+        (faults.Suspect, SERVE),
+        (faults.NoLeader, SERVE),
+        (faults.QueueMovedByExpiry, SERVE),
+        (faults.OverdueLock, SERVE),
+        (faults.Dangling, SERVE),
+        (faults.GhostLease, SERVE),
+        (faults.EtcdAlarm, SERVE),
+    ],
+    ids=name,
+)
+def test_running_monitor_keeps_its_promises(row, monitor):
+    is_short = monitor == SERVE and row not in {faults.Suspect, faults.SessionPileUp}
+
+    broken = play_row(row, SHORT if is_short else Times.draw(row, 1), [monitor])
+
+    assert [one for one in broken if not is_excused(row, one)] == []
+
+
+@pytest.mark.parametrize(
+    ("row", "times"),
+    [
+        (faults.AbandonedSessions, SHORT._replace(start_s=-827.065, edit_s=178.7)),
+        (faults.SlowSessionLeak, Times.draw(faults.SlowSessionLeak, 2)),
+    ],
+    ids=["a sample caught its key", "a run had no request"],
+)
+def test_serve_forgets_no_leaked_session(row, times):
+    assert list(judge(row, SERVE, play(row, SERVE, times), times)) == []
+
+
+@pytest.mark.parametrize("row", [look_alikes.SlowLeader, look_alikes.IdleOrBusyPage], ids=name)
+def test_healthy_look_alike_raises_no_alarm_in_serve(row):
+    assert count_alarms(play(row, SERVE, SHORT)) == 0
