@@ -4,12 +4,14 @@ Monitors that were running before a fault report it in time, until the fix, and 
 These tests play the rows that once failed. The stage `alarms` plays all, at several times.
 """
 
+import math
+
 import pytest
 
 from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from tests.simulation.monitors import faults, look_alikes
 from tests.simulation.monitors.faults import ETCD_ALARM, FAULTS
-from tests.simulation.monitors.play import CHECK, SERVE, Times, play
+from tests.simulation.monitors.play import CHECK, SERVE, WATCH, Times, play
 from tests.simulation.monitors.promises import count_alarms, is_excused, judge, play_row
 from tests.support.paths import ROOT
 
@@ -46,24 +48,20 @@ def test_manual_names_each_exception(row):
         (faults.StalledByKey, SERVE),
         (faults.StalledByPage, SERVE),
         (faults.AbandonedSessions, SERVE),
-        (faults.SessionPileUp, SERVE),
         (faults.SelfDeadlock, SERVE),
         (faults.ExpiringWaiters, SERVE),
         (faults.LockPileUp, SERVE),
-        (faults.Suspect, SERVE),
         (faults.NoLeader, SERVE),
         (faults.QueueMovedByExpiry, SERVE),
-        (faults.OverdueLock, SERVE),
         (faults.Dangling, SERVE),
-        (faults.GhostLease, SERVE),
         (faults.EtcdAlarm, SERVE),
+        (faults.OverdueLock, WATCH),
+        (faults.Suspect, WATCH),
     ],
     ids=name,
 )
 def test_running_monitor_keeps_its_promises(row, monitor):
-    is_short = monitor == SERVE and row not in {faults.Suspect, faults.SessionPileUp}
-
-    broken = play_row(row, SHORT if is_short else Times.draw(row, 1), [monitor])
+    broken = play_row(row, SHORT if monitor == SERVE else Times.draw(row, 1), [monitor])
 
     assert [one for one in broken if not is_excused(row, one)] == []
 
@@ -73,10 +71,11 @@ def test_running_monitor_keeps_its_promises(row, monitor):
     [
         (faults.AbandonedSessions, SHORT._replace(start_s=-827.065, edit_s=178.7)),
         (faults.SlowSessionLeak, Times.draw(faults.SlowSessionLeak, 2)),
+        (faults.GhostLease, SHORT._replace(edit_s=math.inf)),
     ],
-    ids=["a sample caught its key", "a run had no request"],
+    ids=["a sample caught a session's key", "a run had no request", "no reload"],
 )
-def test_serve_forgets_no_leaked_session(row, times):
+def test_serve_keeps_a_finding_on_leases_over_its_rollovers(row, times):
     assert list(judge(row, SERVE, play(row, SERVE, times), times)) == []
 
 

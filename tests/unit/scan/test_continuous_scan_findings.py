@@ -183,6 +183,20 @@ def test_finding_on_keyless_leases_ends_with_them(tmp_path):
     assert ended.ended_at - START >= 40
 
 
+def test_session_leak_that_becomes_a_pile_up_has_not_ended(tmp_path):
+    async def scenario() -> list[LiveState]:
+        server = Server(tmp_path)
+        for number in range(60):
+            server.after(1 + 2 * number, FakeCluster.session, 30)
+        return await server.states(150, replace(SERVE, policy=Policy(is_alerting=True)))
+
+    states = run(scenario())
+
+    kinds = [verdict.kind for state in states for verdict in state.report.findings]
+    assert (kinds[0], kinds[-1]) == (VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP)
+    assert [ended for state in states for ended in state.ended] == []
+
+
 def test_stream_of_findings_is_saved_about_once_a_minute_and_each_hold_counts_once(tmp_path):
     holds = 30
 
