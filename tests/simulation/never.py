@@ -47,6 +47,7 @@ NEVER: dict[Sentence, str] = {
     processes.UnattributedSessions: _PROCESSES,
     processes.ServerCounted: _PROCESSES,
     coverage_gaps.ProcessPart: _PROCESSES,
+    coverage_gaps.GoPart: _PROCESSES,
     coverage_gaps.MetricsPart: _PROCESSES,
     coverage_gaps.SourcePart: _PROCESSES,
     Part.OTHER_SOURCES: _PROCESSES,

@@ -120,7 +120,7 @@ class HostStory:
             self.shift.wait(CRON_S)
             self._judge_outcome()
 
-    async def _search_memory(self, leases: Collection[int], _urls: object) -> ProcessData:
+    async def _search_memory(self, leases: Collection[int], *_: object) -> ProcessData:
         found = []
         for pid, (program, sessions) in self._processes.items():
             live = (session for session in sessions if session.id in leases and not session.end)

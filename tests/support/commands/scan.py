@@ -83,14 +83,15 @@ def run_in_process(args: Sequence[str | bytes], **environ: str) -> dict[str, Any
 
     This avoids the startup cost of a subprocess, but is not thread-safe.
     """
-    out, err = io.StringIO(), io.StringIO()
+    out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)  # has a `buffer`
+    err = io.StringIO()
     with pytest.MonkeyPatch.context() as patch:
         for name, value in environ.items():
             patch.setenv(name, value)
         with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
             status = main(list(map(os.fsdecode, args)))
     assert "Traceback" not in err.getvalue()
-    return {"status": status, "stdout": out.getvalue(), "stderr": err.getvalue()}
+    return {"status": status, "stdout": out.buffer.getvalue().decode(), "stderr": err.getvalue()}
 
 
 def _scan_args(endpoint: str, prefix: bytes, *flags: str) -> list[str]:

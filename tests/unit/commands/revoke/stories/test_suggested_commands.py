@@ -324,9 +324,9 @@ def test_hostile_paths_and_keys_survive_shell_quoting(seed):
     entry = Entry(an_intent("5f", keys=(a_key(), a_key(raw))), an_outcome("5f"))
     restore = flags_of(
         *pasted(page(render_entry(entry, (), user_flags, Times(now=0.0))).splitlines()[-1])
-    )
-    assert list(map(os.fsencode, restore["flags"].only)) == [raw]
-    assert (restore["entry"].entry, restore["journal"].journal) == ("5f", path)
+    )["flags"]
+    assert list(map(os.fsencode, restore.only)) == [raw]
+    assert (restore.entry, restore.journal) == ("5f", path)
 
 
 def test_suggested_command_keeps_every_flag_except_yes(tmp_path):
