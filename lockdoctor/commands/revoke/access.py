@@ -8,7 +8,7 @@ from lockdoctor.core.locks.leases import LeaseSample
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import AccessDeniedError, ClusterError
 from lockdoctor.remediation.context import NO_WRITE_ACCESS, RemediationContext, read_lease
-from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
+from lockdoctor.scan.request import ScanRequest, Subject
 
 MAX_PROBES = 100
 """Each probe goes through etcd's raft log. With more locks, only the plan's are probed, later."""
@@ -24,9 +24,7 @@ async def may_read(cluster: Cluster, prefixes: Iterable[bytes]) -> bool:
     return True
 
 
-async def require_writable_key(
-    request: ScanRequest | NamedRequest, context: RemediationContext
-) -> None:
+async def require_writable_key(request: ScanRequest, context: RemediationContext) -> None:
     """
     Fail before the scan if this user may delete none of the keys that it could select.
 
@@ -38,7 +36,7 @@ async def require_writable_key(
     may_delete = context.key_writer.may_delete
     keys: list[LockKey] = []
     try:
-        if isinstance(request, NamedRequest):
+        if request.subjects:
             for subject in request.subjects:
                 if not (own := await _read_subject(subject, context)):
                     return  # a keyless lease, which any user may revoke, or a name to resolve

@@ -96,7 +96,7 @@ from lockdoctor.runtime.terminal import print_message, write_output, write_rende
 from lockdoctor.scan.bootstrap import execute_scan
 from lockdoctor.scan.last_scan import find_last_scan, repeat_last_scan
 from lockdoctor.scan.prepare import Run, load_config, prepare_run
-from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 
 PLAN_FILE_MODE = 0o600
 """A saved plan is readable only by its owner, because key names may be sensitive."""
@@ -192,7 +192,7 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
     request = build_revoke_scan_request(setup, selection)
     _refuse_read_only_login(run, request)
     # with only --sessions, there are no keys to store
-    if isinstance(request, ScanRequest) and not request.prefixes:
+    if not (request.subjects or request.prefixes):
         flags = dataclasses.replace(setup.flags, history=None, no_history=True)
         setup = dataclasses.replace(setup, flags=flags)
     try:
@@ -223,27 +223,24 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
     return plan
 
 
-def _refuse_read_only_login(run: _RevokeRun, request: ScanRequest | NamedRequest) -> None:
+def _refuse_read_only_login(run: _RevokeRun, request: ScanRequest) -> None:
     """Fail before the sampling, if etcd would deny whatever the user then confirms."""
     # etcd lets any user revoke a keyless lease.
-    may_be_keyless = isinstance(request, ScanRequest) and request.scans_sessions
-    if run.has_login and run.will_prompt and not may_be_keyless:
+    if run.has_login and run.will_prompt and not request.scans_sessions:
         run.runner.run_read_only(partial(require_writable_key, request))
 
 
 def _scan_if_refusal_is_certain(
-    run: Run[RevokeFlags], selection: Selection, request: ScanRequest | NamedRequest
+    run: Run[RevokeFlags], selection: Selection, request: ScanRequest
 ) -> Report | None:
     """Take one sample. Return its report if `revoke` is already certain to refuse."""
-    if isinstance(request, ScanRequest) or not may_refuse_early(
-        run.flags, selection, request.policy
-    ):
+    if not request.subjects or not may_refuse_early(run.flags, selection, request.policy):
         return None
     report = _scan(run, replace(request, window_s=0.0, may_follow_up=True))
     return report if is_refusal_certain(report, request.policy) else None
 
 
-def _scan(run: Run[RevokeFlags], request: ScanRequest | NamedRequest) -> Report:
+def _scan(run: Run[RevokeFlags], request: ScanRequest) -> Report:
     """
     Run the scan for a plan, and return its report only if the scan was complete.
 

@@ -20,7 +20,7 @@ from lockdoctor.remediation.plan.model import (
     Selection,
 )
 from lockdoctor.scan.prepare import Run
-from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
+from lockdoctor.scan.request import ScanRequest, Subject
 
 _VERDICT_BY_FLAG_VALUE = {
     word: kind for kind in SELECTABLE_VERDICTS for word in (kind.value, kind_status(kind))
@@ -82,9 +82,7 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
     )
 
 
-def build_revoke_scan_request(
-    run: Run[RevokeFlags], selection: Selection
-) -> ScanRequest | NamedRequest:
+def build_revoke_scan_request(run: Run[RevokeFlags], selection: Selection) -> ScanRequest:
     """
     Build the request for the scan that precedes a plan.
 
@@ -107,6 +105,14 @@ def build_revoke_scan_request(
     if is_forced and flags.window is None and not (selection.min_held_s or selection.sessions):
         # --force needs no evidence, so do not wait for a keepalive
         window_s, may_follow_up = 0.0, True
+    request = ScanRequest(
+        policy=policy,
+        window_s=window_s,
+        addresses=run.history_addresses,
+        mode=run.mode,
+        may_follow_up=may_follow_up,
+        is_script=selection.caller is Caller.SCRIPT,
+    )
     if selection.is_named and not (flags.selects_keys or selection.sessions):
         subjects = (
             *(
@@ -116,28 +122,15 @@ def build_revoke_scan_request(
             *(Subject(name=argument) for argument in selection.names),
             *(Subject(name=key, is_key=True) for key in selection.keys),
         )
-        return NamedRequest(
-            subjects=subjects,
-            policy=policy,
-            window_s=window_s,
-            addresses=run.history_addresses,
-            mode=run.mode,
-            may_follow_up=may_follow_up,
-            is_script=selection.caller is Caller.SCRIPT,
-        )
+        return replace(request, subjects=subjects)
     has_prefix = flags.selects_keys or list_configured_prefixes(config.tables)
     only_sessions = selection.sessions and not (selection.is_named or has_prefix)
-    return ScanRequest(
+    return replace(
+        request,
         prefixes=() if only_sessions else select_prefixes(flags, config.tables),
-        policy=policy,
-        window_s=window_s,
-        addresses=run.history_addresses,
-        mode=run.mode,
         scans_sessions=selection.sessions or bool(selection.leases),
         decides_all_sessions=True,
         watches_lease_use=selection.sessions,
-        may_follow_up=may_follow_up,
-        is_script=selection.caller is Caller.SCRIPT,
     )
 
 

@@ -27,13 +27,13 @@ from lockdoctor.runtime.signals import FinishingReport
 from lockdoctor.runtime.terminal import print_message, terminal_width, write_result
 from lockdoctor.scan.bootstrap import RunResult, execute_scan, write_html
 from lockdoctor.scan.prepare import Run, load_config, prepare_run
-from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
+from lockdoctor.scan.request import ScanMode, ScanRequest, Subject
 
 
 def _scan_subject(run: Run[ShowFlags], name: bytes) -> tuple[bytes, RunResult]:
     """Scan what a name stands for, and return its whole name with the result."""
     run = dataclasses.replace(run, policy=replace(run.policy, named_locks=frozenset({name})))
-    request = NamedRequest(
+    request = ScanRequest(
         subjects=(Subject(name=name, lease_id=try_parse_lease_id(os.fsdecode(name))),),
         policy=run.policy,
         window_s=run.flags.window_s,

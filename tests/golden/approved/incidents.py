@@ -17,7 +17,7 @@ from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
+from lockdoctor.scan.request import ScanMode, ScanRequest, Subject
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.output import page
@@ -244,7 +244,7 @@ def sampled(
         common = {"policy": policy, "window_s": window_s, "mode": ScanMode(command)}
         request = ScanRequest(prefixes=(target,), scans_sessions=True, **common)
         if command == "show":
-            request = NamedRequest(subjects=(Subject(name=target),), **common)
+            request = ScanRequest(subjects=(Subject(name=target),), **common)
         for number in range(runs):
             await clock.sleep(NOW + 200.0 * number - clock.now())
             anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())

@@ -13,7 +13,7 @@ from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.output.status import lock_status
 from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.scan.prepare import prepare_run
-from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
+from lockdoctor.scan.request import ScanMode, ScanRequest, Subject
 from tests.support.scan.scans import REQUEST
 from tests.support.scan.scenario import Scenario
 
@@ -27,7 +27,7 @@ LIMITED = replace(
 )
 LOCAL = replace(SCAN, decides_all_sessions=True, options=frozenset({"local"}))
 LIST = replace(SCAN, mode=ScanMode.LIST, window_s=0.0, scans_sessions=False)
-SHOW = NamedRequest(
+SHOW = ScanRequest(
     subjects=(Subject(name=LOCK),),
     policy=Policy(),
     window_s=60.0,

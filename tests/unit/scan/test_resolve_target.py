@@ -16,7 +16,7 @@ from lockdoctor.remediation.not_found import NameRecords, explain_not_found
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
+from lockdoctor.scan.request import ScanMode, ScanRequest, Subject
 from lockdoctor.scan.resolve_target import scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -47,7 +47,7 @@ def scan_targets(
             *(Subject(name=name) for name in names),
             *([word] if word else ()),
         )
-        request = NamedRequest(
+        request = ScanRequest(
             subjects=subjects, policy=Policy(), window_s=60.0, mode=ScanMode.REVOKE
         )
         return await scan_named(request, ScanEnvironment(cluster, clock)), lease_id

@@ -12,7 +12,7 @@ from lockdoctor.core.report.notes import KeyIsData, KeysOmitted
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError, NotFoundError
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
+from lockdoctor.scan.request import ScanMode, ScanRequest, Subject
 from lockdoctor.scan.resolve_target import MAX_QUEUES, scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -44,7 +44,7 @@ def shown(
         world = World(FakeCluster(clock))
         change(world)
         name, lease_id = subject(world)
-        request = NamedRequest(
+        request = ScanRequest(
             subjects=(Subject(name=name, lease_id=lease_id),),
             policy=Policy(),
             window_s=window_s,

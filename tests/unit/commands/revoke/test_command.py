@@ -25,7 +25,7 @@ from lockdoctor.output.status import STATUS_KINDS
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from lockdoctor.scan.prepare import prepare_run
-from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
+from lockdoctor.scan.request import ScanMode, ScanRequest, Subject
 from tests.support.factories.plans import a_plan
 
 WITH_PREFIX = RevokeFlags(prefix=["/l/"])
@@ -83,7 +83,6 @@ def test_named_targets_need_no_prefix() -> None:
     chosen = build_selection(RevokeFlags(target=["/l/a", "7"], lock_key=["/l/b/1"]))
     request = build_revoke_scan_request(prepare_run(NO_PREFIX, ScanMode.REVOKE, Config()), chosen)
 
-    assert isinstance(request, NamedRequest)
     assert request.subjects == (
         Subject(name=b"7", lease_id=LeaseId(7), may_be_gone=True),
         Subject(name=b"/l/a"),
@@ -139,7 +138,7 @@ def test_scan_needs_a_prefix_unless_only_sessions_are_selected() -> None:
 
     def scanned(targets: RevokeFlags, selection: Selection, file: Config = config) -> ScanRequest:
         request = build_revoke_scan_request(prepare_run(targets, ScanMode.REVOKE, file), selection)
-        assert isinstance(request, ScanRequest)
+        assert not request.subjects
         return request
 
     sessions = scanned(NO_PREFIX, Selection(sessions=True))
