@@ -100,7 +100,7 @@ class LeaseChooser:
             wait: Make the scan wait for these leases, even though sampling has begun.
         """
         chartable: list[Lock] = []
-        policy, samples_waiters = self._request.policy, self._request.mode.samples_waiters
+        policy, samples_waiters = self._request.policy, self._request.mode.is_detailed
         for lock in locks:
             # The number of renewals that decide the lease. With 0, it gets a single sample.
             renewal_count = count_needed_renewals(lock, policy.thresholds_for(lock.name))
