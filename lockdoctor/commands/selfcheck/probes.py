@@ -64,7 +64,7 @@ async def inspect_cluster(
         any_responded = any(member.error is None for member in members)
         shows_login = settings.user is not None and any_responded
         uses_tls = any(endpoint.uses_tls for endpoint, _ in statuses)
-        validity = settings.tls.read_client_validity() if uses_tls else None
+        validity = settings.read_client_validity() if uses_tls else None
         return SelfCheckData(
             client_certificate_expires_at=validity.expires_at if validity else None,
             now=clock.now(),
@@ -103,10 +103,10 @@ async def _inspect_member(
         is_learner=status.is_learner,
         response_time_s=status.answered_at - status.asked_at,
     )
-    asked_at, tls = clock.now(), settings.tls
+    asked_at = clock.now()
     try:
-        context = tls.create_context() if endpoint.uses_tls else None
-        probing = probe(endpoint, context, tls.expected_name(endpoint.host))
+        context = settings.create_context() if endpoint.uses_tls else None
+        probing = probe(endpoint, context, settings.expected_name(endpoint.host))
         answer = await asyncio.wait_for(probing, settings.dial_timeout_s)
     except OSError, TimeoutError:
         return member  # a scan does not need HTTP/1.1

@@ -28,10 +28,10 @@ class Member:
     def __init__(self, endpoint: Endpoint, settings: ConnectionSettings) -> None:
         """Create the channel. It connects on the first call, and reconnects by itself."""
         self.endpoint = endpoint
-        self.tls = settings.tls
+        self.tls: TlsSettings = settings
         self.dial_timeout_s = settings.dial_timeout_s
         self._tls_files_hash = self._hash_tls_files()
-        skips_verification = endpoint.uses_tls and not self.tls.is_verified
+        skips_verification = endpoint.uses_tls and settings.insecure_skip_tls_verify
         self._relay = TlsRelay(endpoint, self.tls) if skips_verification else None
         options = _channel_options(self.dial_timeout_s) + keepalive_options(settings)
         self.channel = _channel(endpoint, self.tls, options, self._relay)

@@ -2,8 +2,7 @@
 
 import os
 import ssl
-
-from msgspec import Struct
+from dataclasses import dataclass
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.certificate import Validity, read_validity
@@ -34,7 +33,8 @@ def find_system_roots() -> str | None:
     )
 
 
-class TlsSettings(Struct, frozen=True, kw_only=True):
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TlsSettings:
     """The TLS settings: which CAs to trust, the client certificate, and how to verify servers."""
 
     cacert: PathName | None = None
@@ -43,20 +43,20 @@ class TlsSettings(Struct, frozen=True, kw_only=True):
     key: PathName | None = None
     server_name: str | None = None
     """The name that the server's certificate must have. None uses the endpoint's host."""
-    is_verified: bool = True
-    """False accepts any certificate, as etcdctl does with --insecure-skip-tls-verify."""
-    is_required: bool = False
-    """Whether an endpoint without a scheme uses TLS, even without a TLS file."""
+    insecure_skip_tls_verify: bool = False
+    """True accepts any certificate, as etcdctl does."""
+    insecure_transport: bool = True
+    """False uses TLS for endpoints without a scheme, even without a TLS file."""
 
     @property
-    def is_enabled(self) -> bool:
+    def uses_tls(self) -> bool:
         """
         Return whether an endpoint without a scheme uses TLS.
 
         Source: newTLSConfig in etcd's client/v3/config.go, 3.6.
         """
-        files = self.cacert or self.cert or self.key
-        return bool(files or self.server_name or self.is_required or not self.is_verified)
+        named = self.cacert or self.cert or self.key or self.server_name
+        return bool(named or self.insecure_skip_tls_verify or not self.insecure_transport)
 
     def expected_name(self, host: str) -> str:
         """Return the name that this host's certificate must have."""
@@ -97,7 +97,7 @@ class TlsSettings(Struct, frozen=True, kw_only=True):
             self._load_roots(context, roots)
         if self.read_client_pair() != (None, None):
             self._load_client_certificate(context)
-        if not self.is_verified:
+        if self.insecure_skip_tls_verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         return context

@@ -74,7 +74,7 @@ class ExpiryCounter:
         """
         self._addresses = list_metrics_addresses(urls, settings)
         with_tls = any(address.url.startswith("https:") for address in self._addresses)
-        self._context = settings.tls.create_context() if with_tls else None
+        self._context = settings.create_context() if with_tls else None
 
     async def read_state(self, status: MemberStatus) -> str | None:
         """Return the state of the leader's count, or None. Later calls ask only that member."""
@@ -114,6 +114,6 @@ def list_metrics_addresses(urls: Sequence[str], settings: ConnectionSettings) ->
 
 def _list_endpoints(settings: ConnectionSettings) -> Iterator[Address]:
     for text in settings.endpoints:
-        endpoint = parse_endpoint(text, bare_uses_tls=settings.tls.is_enabled)
+        endpoint = parse_endpoint(text, bare_uses_tls=settings.uses_tls)
         url = endpoint.with_scheme("https" if endpoint.uses_tls else "http")
         yield parse_address(url, "--endpoints")

@@ -55,7 +55,7 @@ async def probe_expiry_count(
     """
     addresses = list_metrics_addresses(urls, settings)
     with_tls = any(address.url.startswith("https:") for address in addresses)
-    context = settings.tls.create_context() if with_tls else None
+    context = settings.create_context() if with_tls else None
     faults = await asyncio.gather(*(_probe(address, context) for address in addresses))
     return None if None in faults else next(fault for fault in MetricsFault if fault in faults)
 

@@ -277,7 +277,7 @@ def test_endpoint_without_scheme_uses_tls_if_any_tls_option_is_set(
     given: ConnectionValues, *, bare_is_tls: bool
 ) -> None:
     """This matches etcdctl."""
-    assert settings(given).tls.is_enabled is bare_is_tls
+    assert settings(given).uses_tls is bare_is_tls
 
 
 def test_token_overrides_user_unless_user_has_higher_precedence() -> None:

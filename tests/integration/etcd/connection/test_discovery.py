@@ -95,14 +95,14 @@ def test_secure_discovery_drops_plaintext_endpoints_and_pins_the_domain() -> Non
     with dns_server(both):
         discovered = settings({"discovery_srv": DOMAIN, "insecure_discovery": False})
     assert discovered.endpoints == ("https://a.example:2379",)
-    assert discovered.tls.server_name == DOMAIN
+    assert discovered.server_name == DOMAIN
 
     with dns_server({PLAIN: both[PLAIN]}):
         explicit = settings(
             {"discovery_srv": DOMAIN, "insecure_discovery": False, "endpoints": ("x:1",)}
         )
         assert explicit.endpoints == ("x:1",)
-        assert explicit.tls.is_enabled
+        assert explicit.uses_tls
         with pytest.raises(ClusterUnreachableError, match="no TLS endpoint"):
             settings({"discovery_srv": DOMAIN, "insecure_discovery": False})
 

@@ -312,7 +312,7 @@ def test_skip_verify_relay_socket_is_private_and_removed(lone_server: EtcdServer
     endpoint = parse_endpoint(lone_server.endpoint, bare_uses_tls=True)
 
     async def scenario() -> Path:
-        relay = TlsRelay(endpoint, TlsSettings(is_verified=False))
+        relay = TlsRelay(endpoint, TlsSettings(insecure_skip_tls_verify=True))
         directory = Path(relay.target.removeprefix("unix:")).parent
         assert os.stat(directory).st_mode & 0o077 == 0  # noqa: PTH116  # not while others wait
         await relay.close()
@@ -326,7 +326,8 @@ def test_relay_closed_during_an_incoming_connection_leaks_no_socket(turns: int) 
 
     async def scenario() -> None:
         relay = TlsRelay(
-            parse_endpoint("127.0.0.1:1", bare_uses_tls=True), TlsSettings(is_verified=False)
+            parse_endpoint("127.0.0.1:1", bare_uses_tls=True),
+            TlsSettings(insecure_skip_tls_verify=True),
         )
         await asyncio.sleep(0)
         with socket.socket(socket.AF_UNIX) as caller:
