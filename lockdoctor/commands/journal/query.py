@@ -45,7 +45,7 @@ from lockdoctor.output.json.values import (
     write_list,
 )
 from lockdoctor.output.messages.suggested_commands import build_command
-from lockdoctor.output.terminal.layout import Indented, NoWrapText, indented
+from lockdoctor.output.terminal.layout import LabeledText, NoWrapText, indented
 from lockdoctor.output.terminal.table import GUTTER, Column, PlainTable
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.plan.journal_entry import Entry, Intent, OutcomeLine, is_value_truncated
@@ -139,7 +139,7 @@ def render_entry(
     """Render one entry for `journal show`, with the command that reverses it."""
     intent = entry.intent
     for label, value in _list_fields(entry, times):
-        yield Indented(f"{label}:".ljust(LABEL_WIDTH) if label else " " * LABEL_WIDTH, [value])
+        yield LabeledText(f"{label}:".ljust(LABEL_WIDTH) if label else " " * LABEL_WIDTH, value)
     keys = intent.keys
     if keys:
         when = "to restore" if intent.action is Action.RESTORE else "before the action"

@@ -31,7 +31,7 @@ from lockdoctor.lint.messages import (
     format_summary,
 )
 from lockdoctor.output.json.values import Json, Streamed, write_list, write_streamed
-from lockdoctor.output.terminal.layout import Indented, NoWrapText
+from lockdoctor.output.terminal.layout import LabeledText, NoWrapText
 from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 
 _LEAK_RULES = SESSION_LEAK_RULES | {LintRule.LEASE_NOT_REVOKED, LintRule.KEEP_ALIVE_NOT_STOPPED}
@@ -68,7 +68,7 @@ def _render_finding(finding: Violation, *, wraps: bool) -> Iterator[RenderableTy
     message, rule = format_message(finding), f"[{finding.rule.value}]"
     if wraps:  # the path gets a line of its own, so that it stays in one piece to click on
         yield NoWrapText.assemble(where, severity, (rule, "dim"))
-        yield Indented(" ", [message])
+        yield LabeledText(" ", message)
     else:
         yield NoWrapText.assemble(where, severity, f"{message} ", (rule, "dim"))
     before, after = finding.source[: place.column - 1], finding.source[place.column - 1 :]
@@ -79,7 +79,7 @@ def _render_finding(finding: Violation, *, wraps: bool) -> Iterator[RenderableTy
     label = f" {margin} = fix: "
     # Wrapped Go would not compile, so code gets lines of its own.
     fix = safe(finding.fix.text) if finding.fix.code else format_fix(finding)
-    yield Indented(label, [fix]) if wraps else NoWrapText(label + fix)
+    yield LabeledText(label, fix) if wraps else NoWrapText(label + fix)
     yield from (NoWrapText(f" {margin}   {safe(line)}") for line in finding.fix.code)
     for related in finding.related:
         file = "line " if related.place.file == place.file else f"{safe(related.place.file)}:"

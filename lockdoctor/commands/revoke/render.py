@@ -36,8 +36,8 @@ from lockdoctor.output.messages.run_notes import empty_prefix_text
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.status import LEAKED, Tone
-from lockdoctor.output.terminal.blocks import LabeledText, StepList
-from lockdoctor.output.terminal.layout import NoWrapText, indented
+from lockdoctor.output.terminal.blocks import StepList
+from lockdoctor.output.terminal.layout import LabeledText, NoWrapText, indented
 from lockdoctor.output.terminal.table import (
     GUTTER,
     MIN_NAME_WIDTH,

@@ -1,13 +1,11 @@
 """The labeled blocks under a table: messages, fields and next steps."""
 
-import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 from rich.cells import cell_len, set_cell_size
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
-from rich.style import Style
 from rich.text import Text
 
 from lockdoctor.core.report.code_list import (
@@ -23,14 +21,18 @@ from lockdoctor.output.messages.incident_steps import number_steps
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
-from lockdoctor.output.terminal.layout import NoWrapText, wrap_shell_command
+from lockdoctor.output.terminal.layout import (
+    MIN_TEXT_WIDTH,
+    LabeledText,
+    NoWrapText,
+    wrap_shell_command,
+)
 from lockdoctor.output.terminal.table import (
     GUTTER,
     TONE_STYLES,
 )
 
 INDENT = "  "
-MIN_TEXT_WIDTH = 20
 MIN_FACT_WIDTH = 30
 """If a place leaves less room, its fact goes on the next line."""
 MIN_COMMAND_WIDTH = 50
@@ -40,31 +42,6 @@ MAX_LABEL_WIDTH = 45
 STACKED_INDENT = len("  1    ")
 COMMAND_STYLE = "bold cyan"
 LINE_LABEL_WIDTH = len("  Holder:  ")
-
-
-class LabeledText(Struct, frozen=True):
-    """A label, followed by text that wraps with a hanging indent."""
-
-    label: str
-    """The label, including its padding. Its width sets the indent."""
-    text: str | Text
-    style: str = "none"
-    """The rich style of the label."""
-    keeps_words: bool = False
-    """Whether an overlong word, such as a path and line, is left for the terminal to wrap."""
-
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
-        indent = cell_len(self.label)
-        width = max(MIN_TEXT_WIDTH, options.max_width - indent)
-        text = Text(self.text) if isinstance(self.text, str) else self.text
-        lines = list(text.wrap(console, width, overflow="fold"))
-        if self.keeps_words and any(len(word) > width for word in text.plain.split()):
-            whole = textwrap.wrap(text.plain, width, break_long_words=False, break_on_hyphens=False)
-            lines = list(map(Text, whole))
-        for index, line in enumerate(lines):
-            yield Segment(" " * indent) if index else Segment(self.label, Style.parse(self.style))
-            yield from line.render(console)
-            yield Segment.line()
 
 
 def _lay_out_places(rows: Sequence[Sequence[str]], console: Console, width: int) -> Iterator[str]:

@@ -44,8 +44,8 @@ from lockdoctor.output.rows import (
     lock_rows,
 )
 from lockdoctor.output.status import verdict_tone
-from lockdoctor.output.terminal.blocks import INDENT, LabeledText, line_parts, render_aligned
-from lockdoctor.output.terminal.layout import NoWrapText
+from lockdoctor.output.terminal.blocks import INDENT, line_parts, render_aligned
+from lockdoctor.output.terminal.layout import LabeledText, NoWrapText
 from lockdoctor.output.terminal.table import (
     GUTTER,
     SHORT_SPARKLINE,

@@ -14,8 +14,7 @@ from lockdoctor.output.messages.findings import brief_title
 from lockdoctor.output.messages.holder import is_holder_known
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.rows import MAX_ROWS, report_rows
-from lockdoctor.output.terminal.blocks import LabeledText
-from lockdoctor.output.terminal.layout import render_lines
+from lockdoctor.output.terminal.layout import LabeledText, render_lines
 from lockdoctor.output.terminal.table import lock_table
 
 RESERVED_LINES = 4
