@@ -286,7 +286,7 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
         return None
     # If waiters keep expiring and queuing again, a run may find them all too young to be overdue,
     # or between two attempts. Keep an ongoing alert active in that case, so that it does not flap.
-    is_ongoing = is_alerting and runs > 1
+    is_ongoing = is_alerting and runs > 1 and bool(lock.waiters or queue.activity.expired_waiters)
     is_seen_now = queue.unrenewed_waiters or has_expired
     if not (is_seen_now or is_ongoing):
         return None

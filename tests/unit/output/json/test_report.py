@@ -117,6 +117,7 @@ def test_evidence_has_structured_fields() -> None:
             "renewals": 3,
             "watched_s": 45.2,
             "at_most_every_s": 20.4,
+            "has_stopped": False,
         }
     ]
 
