@@ -21,6 +21,8 @@ class Worker(Struct, frozen=True, kw_only=True):
     """Whether it started after the run's first read."""
     has_run: bool = False
     """Whether it ran between the run's two reads, or is on the CPU."""
+    run_count: int = 0
+    """How often it has been scheduled, modulo 256."""
     waited_s: float = 0.0
     """A lower bound on the time for which it has not run. A system call counts as no wait."""
     wait: str = ""

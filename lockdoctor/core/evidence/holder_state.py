@@ -62,6 +62,8 @@ class HolderState(Struct, frozen=True, kw_only=True):
     """If it waits for other goroutines, those that it started. Otherwise only those that ran."""
     has_more_started: bool = False
     """Whether it started too many to read them all."""
+    run_count: int = 0
+    """The sum of its own and those goroutines' counts. A follow-up sees by it that one has run."""
     age_s: float = 0.0
     """If the fact is that of an earlier run, how long ago that saw it."""
 

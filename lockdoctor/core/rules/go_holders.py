@@ -113,6 +113,7 @@ def _describe_work(worker: Worker) -> HolderState:
         timer_s=worker.timer_s,
         started=tuple(StartedGroup(number, *group) for group, number in ranked),
         has_more_started=worker.has_more_started,
+        run_count=sum(one.run_count for one in (worker, *started)),
     )
 
 
@@ -126,6 +127,8 @@ def _recall(state: HolderState, recent: HolderState | None) -> HolderState:
         return HolderState(
             fact=recent.fact, stack=state.stack, timer_s=state.timer_s, age_s=recent.age_s
         )
-    if recent.waited_s >= MIN_SHOWN_WAIT_S and recent.stack == state.stack[:1]:
+    # A slow loop is at the same line again, but in another wait.
+    is_same_wait = (recent.stack, recent.run_count) == (state.stack[:1], state.run_count)
+    if recent.waited_s >= MIN_SHOWN_WAIT_S and is_same_wait:
         return replace(recent, stack=state.stack, timer_s=state.timer_s)
     return state

@@ -177,7 +177,7 @@ def _find_common_state(states: Sequence[HolderState | None]) -> HolderState | No
     known = list(filter(None, states))
     if len(states) > 1:
         known = [replace(state, timer_s=None) for state in known]
-    timeless = {replace(state, waited_s=0.0, age_s=0.0) for state in known}
+    timeless = {replace(state, waited_s=0.0, age_s=0.0, run_count=0) for state in known}
     if len(known) < len(states) or len(timeless) > 1:
         return None
     return min(known, key=lambda state: state.waited_s)

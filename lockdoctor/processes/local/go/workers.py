@@ -94,6 +94,7 @@ class WorkerReader:
             stack=own[:MAX_FRAMES],
             is_new=goroutine.id not in self._first.by_id,
             has_run=stack.frames is None or self._has_run(goroutine),
+            run_count=goroutine.run_count,
             waited_s=self._measure_wait_s(goroutine) if calls else 0.0,
             # A goroutine that was woken, and has yet to run, still has the frames of its wait.
             wait=wait if goroutine.is_blocked or wait == CHILD_PROCESS else "",

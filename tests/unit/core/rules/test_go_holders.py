@@ -250,6 +250,13 @@ WAITED_BEFORE = HolderState(fact=WAITING, stack=JOB.stack, waited_s=33, age_s=40
         pytest.param(RAN_BEFORE, JOB, (RAN, 0, 40), id="ran"),
         pytest.param(WAITED_BEFORE, JOB, (WAITING, 33, 40), id="waited"),
         pytest.param(WAITED_BEFORE, OTHER, (None, 0, 0), id="has moved on"),
+        pytest.param(WAITED_BEFORE, replace(JOB, run_count=1), (None, 0, 0), id="next iteration"),
+        pytest.param(
+            WAITED_BEFORE,
+            replace(JOB, started=(replace(OTHER, run_count=1),)),
+            (None, 0, 0),
+            id="its child ran",
+        ),
         pytest.param(RAN_BEFORE, replace(JOB, waited_s=10), (WAITING, 10, 0), id="long enough"),
         pytest.param(WAITED_BEFORE, replace(JOB, has_run=True), (RAN, 0, 0), id="seen to run"),
         pytest.param(

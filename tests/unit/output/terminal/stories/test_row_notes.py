@@ -202,7 +202,7 @@ def test_row_without_a_line_never_precedes_one_with_a_line():
 
 def test_folded_row_has_the_shortest_wait_and_only_a_stack_that_all_its_locks_share():
     def last_note(last_state):
-        states = [replace(HUNG, waited_s=6000.0)] * 29 + [last_state]
+        states = [replace(HUNG, waited_s=6000.0, run_count=7)] * 29 + [last_state]
         locks = (a_hold(f"cart/{n}", holder_state=state) for n, state in enumerate(states))
         screen = page(scan_parts(a_report(*locks, local_processes=())), 100)
         return re.search(r"cart/\* .*\n(.*)", screen)[1]
