@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.holder_state import HolderState
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.core.formatting import safe
-from lockdoctor.core.model.verdict import SESSION_LEAKS
+from lockdoctor.core.model.verdict import SESSION_LEAKS, Confidence
 from lockdoctor.core.report.code_list import (
     MAX_SCAN_PLACES,
     MAX_STACK_FRAMES,
@@ -161,6 +161,9 @@ def build_row_note(locks: Sequence[LockReport], remarks: Iterable[str], report: 
         # A deep stack is cut before it reaches the function that acquired the lock.
         hidden = state.stack[MAX_STACK_FRAMES:]
         places = [place for place in places if any(map(place.has_frame, hidden))][:1]
+    elif all(stacks := [lock.holder_state and lock.holder_state.stack for lock in locks]):
+        known = {*stack for stack in stacks if stack}  # no other function has one of these locks
+        places = [place for place in places if any(map(place.has_frame, known))]
     elif is_leak and any(place.is_finding for place in places):
         # The drop rules out a hang. Without a finding, one of these may return before its `defer`.
         places = [place for place in places if not place.is_deferred]
@@ -215,7 +218,8 @@ def build_finding_note(finding: Finding, report: Report) -> RowNote:
     if finding.verdict.kind not in SESSION_LEAKS:
         return RowNote(places=_select_places(code.places, report), remarks=sentences)
     # A fix says more than the fault that it fixes.
-    fix = f"needs a fix: {code.fix.partition('. ')[0].removesuffix('.')}"
+    need = "may need" if finding.verdict.confidence is Confidence.POSSIBLE else "needs"
+    fix = f"{need} a fix: {code.fix.partition('. ')[0].removesuffix('.')}"
     places = [
         replace(place, fact=fix, is_finding=True)
         if code.fix and place.function == code.fixed_function

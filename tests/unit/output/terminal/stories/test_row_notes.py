@@ -13,7 +13,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess, LogLocati
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, Role, StackBasis
 from lockdoctor.output.html.page import render_overview
 from lockdoctor.output.messages.block import Block
-from lockdoctor.output.messages.row_notes import RowNote, fit_notes
+from lockdoctor.output.messages.row_notes import RowNote, build_row_note, fit_notes
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved.holds import Hold, Process, with_holds
@@ -209,6 +209,19 @@ def test_folded_row_has_the_shortest_wait_and_only_a_stack_that_all_its_locks_sh
 
     assert last_note(HUNG) == "  Waiting 14m+ in send (a.go:45)."
     assert last_note(replace(HUNG, stack=(Frame("main.other", "a.go:9"),))) == ""
+
+
+def test_folded_row_blames_no_function_that_its_locks_stacks_rule_out():
+    def note(last_state):
+        locks = [a_hold("a", holder_state=HUNG), a_hold("b", holder_state=last_state)]
+        code = {lock.lock.id: CodeList(places=(LEAKS, sending)) for lock in locks}
+        report = a_report(*locks, lock_code=code, source_root=".", local_processes=())
+        return [place.function for place in build_row_note(locks, (), report).places]
+
+    sending = ListedPlace("a.go", 41, "send", "", function_lines=range(40, 50))
+
+    assert note(replace(HUNG, stack=(Frame("main.other", "a.go:9"),))) == ["send"]
+    assert note(None) == ["book", "send"]
 
 
 def test_one_finding_and_the_web_page_have_the_same_fact():
