@@ -107,13 +107,6 @@ class TreatFlags:
 
 
 @option_group
-class ExpiryFlags(MetricsFlags):
-    """The metrics flags. A check reads the number of expired leases from etcd's metrics."""
-
-    heading: ClassVar[str] = RUN_HEADING
-
-
-@option_group
 class CheckFlags(
     LockFlags,
     PositionalPrefixFlags,
@@ -125,7 +118,7 @@ class CheckFlags(
     HistoryFlags,
     JournalFlags,
     LimitFlags,
-    ExpiryFlags,
+    MetricsFlags,
     AddressFlags,
     ConnectionFlags,
 ):
