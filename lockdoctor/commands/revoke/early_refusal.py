@@ -1,9 +1,9 @@
 """
 Detect when `revoke LOCK --yes` is certain to refuse, so that it need not keep sampling.
 
-Without --force or --verdict, the command frees only a confirmed leak, a stalled holder or a
-self-deadlock. The first two require a configured limit. The third requires a second key on the
-holder's lease. One sample is enough to show that there is neither a limit nor a second key.
+Without --force or --verdict, the command frees only a confirmed leak or a self-deadlock. The first
+requires a configured limit, and the second another key on the holder's lease. One sample is enough
+to show that there is neither.
 """
 
 from lockdoctor.commands.revoke.options import RevokeFlags
@@ -40,5 +40,4 @@ def _is_plain_hold(lock: LockReport, policy: Policy) -> bool:
 
 
 def _has_limit(name: bytes, policy: Policy) -> bool:
-    thresholds = policy.thresholds_for(name)
-    return thresholds.configured_limit_s is not None or thresholds.max_stall_s is not None
+    return policy.thresholds_for(name).configured_limit_s is not None

@@ -352,7 +352,7 @@ class ProgressStopped(Evidence, frozen=True, tag="progress-stopped"):
     def sentence(self) -> str:
         return (
             f"No key under {brief_name(self.prefix)} was written for {lower_bound(self.for_s)}"
-            f" (max_stall is {duration(self.limit_s)}). Deletes do not count as progress."
+            f" (max_stall is {duration(self.limit_s)}), apart from any that are deleted by now."
         )
 
 

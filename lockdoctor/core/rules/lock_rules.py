@@ -151,8 +151,8 @@ def detect_stalled_holder(context: LockContext, _: Verdict) -> Verdict | None:
             *context.queue_evidence(),
         ],
         Advice.FIND_STALLED_WORK,
-        # A progress page is data from another program, so it is not treated as proof.
-        confidence=Confidence.LIKELY if page else Confidence.PROVEN,
+        # No proof: a page is another program's data, and a key can be written and deleted unseen.
+        confidence=Confidence.LIKELY,
     )
 
 

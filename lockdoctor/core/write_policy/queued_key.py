@@ -179,7 +179,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
     @property
     def proven_stuck_verdict(self) -> Verdict | None:
-        """Return the key's proven deadlock or stall, which it may have beside a suspected leak."""
+        """Return the key's proven deadlock, which it may have beside a suspected leak."""
         stuck = (verdict for verdict in self.verdicts if verdict.kind in NAMED_VERDICTS)
         return next(filter(self._is_proven, stuck), None)
 

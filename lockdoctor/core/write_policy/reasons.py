@@ -140,11 +140,12 @@ class FewKeepalives(Unconfirmed, frozen=True, tag="not-judged"):
 
 
 class NotALeak(Unconfirmed, frozen=True, tag="not-judged"):
-    """The lock is self-deadlocked or stalled, which selects it only by name and only if proven."""
+    """The lock is stalled, or has a self-deadlock, which selects it only by name and if proven."""
 
     def sentence(self) -> str:
-        what = "stall" if self.verdict is VerdictKind.STALLED_HOLDER else "deadlock"
-        return f"A script frees it only by name, and only if the {what} is proven."
+        if self.verdict is VerdictKind.STALLED_HOLDER:
+            return "Its holder may be working in a way that its progress does not show."
+        return "A script frees it only by name, and only if the deadlock is proven."
 
 
 class InCycle(Unconfirmed, frozen=True, tag="not-judged"):

@@ -272,8 +272,8 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
     """
     The lock is self-deadlocked or `stalled`, or is `no-lease` and `--verdict` does not select that.
 
-    Naming a lock selects it if its self-deadlock or stall is proven. A prefix only asks. A cycle
-    of several sessions is left to `in_cycle`.
+    Naming a lock selects it if its self-deadlock is proven. A prefix only asks, and so does a
+    stall. A cycle of several sessions is left to `in_cycle`.
     """
     if not has_finding(facts) or facts.verdict in LOCK_LEAKS or is_selected(facts, request):
         return None

@@ -98,7 +98,7 @@ def describe_contender(
     Gather the facts about a key, based on the verdict that best justifies deleting it.
 
     That is normally the key's own verdict. If the user named the key and that verdict is not
-    enough, a proven deadlock or stall is used instead.
+    enough, a proven deadlock is used instead.
 
     Args:
         queue_names: The names of the scanned locks that have a queue.

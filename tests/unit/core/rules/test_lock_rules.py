@@ -249,31 +249,23 @@ def a_page(error_status: int | None = None) -> PageSample:
 
 
 @pytest.mark.parametrize(
-    ("changes", "evidence", "confidence"),
+    ("changes", "evidence"),
     [
-        ({"stalled_s": 40.0}, ProgressStopped(b"/jobs/", 40.0, 40.0), Confidence.PROVEN),
-        ({"stalled_s": 99.0}, ProgressStopped(b"/jobs/", 43.0, 40.0), Confidence.PROVEN),
-        (
-            {"stalled_s": 41.0, "page": a_page()},
-            PageUnchanged("http://p/jobs", 41.0, 40.0),
-            Confidence.LIKELY,
-        ),
-        (
-            {"stalled_s": math.inf, "page": a_page(503)},
-            PageFailed("http://p/jobs", 503, 9.0),
-            Confidence.LIKELY,
-        ),
+        ({"stalled_s": 40.0}, ProgressStopped(b"/jobs/", 40.0, 40.0)),
+        ({"stalled_s": 99.0}, ProgressStopped(b"/jobs/", 43.0, 40.0)),
+        ({"stalled_s": 41.0, "page": a_page()}, PageUnchanged("http://p/jobs", 41.0, 40.0)),
+        ({"stalled_s": math.inf, "page": a_page(503)}, PageFailed("http://p/jobs", 503, 9.0)),
     ],
 )
-def test_stall_is_proven_by_keys_and_likely_by_a_progress_url(
-    changes: dict[str, Any], evidence: Evidence, confidence: Confidence
+def test_stall_is_only_likely_by_keys_and_by_a_progress_url(
+    changes: dict[str, Any], evidence: Evidence
 ) -> None:
     """Time before the hold began does not count."""
     lock = replace(CONTENDED, kind=Kind.ELECTION)
     context = a_lock_context(lock, thresholds=STALLS, waited_s=(9.0,), **changes)
     verdict = of_kind(context, VerdictKind.STALLED_HOLDER)
 
-    assert (verdict.severity, verdict.confidence) == (Severity.WARNING, confidence)
+    assert (verdict.severity, verdict.confidence) == (Severity.WARNING, Confidence.LIKELY)
     assert verdict.remedy is Advice.FIND_STALLED_WORK
     assert verdict.evidence == (evidence, HELD, RENEWED, Waiters(1, longest_at_least_s=9.0))
 

@@ -128,7 +128,7 @@ PROGRESS = limited(progress=b"/progress/", max_stall_s=120.0)
 
 
 @pytest.mark.parametrize("works_for_s", [0.0, 3000.0], ids=["new history", "old history"])
-def test_stall_is_proven_by_the_second_check_whatever_the_history(scenario, works_for_s):
+def test_stall_is_reported_by_the_second_check_whatever_the_history(scenario, works_for_s):
     scenario.lock()
     scenario.every(10.0, partial(scenario.cluster.put, b"/progress/done"))
     assert not any(stalled(scenario.check(PROGRESS)) for _ in range(int(works_for_s / CRON_S)))

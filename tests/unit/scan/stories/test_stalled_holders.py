@@ -50,7 +50,7 @@ def test_leader_without_progress_is_stalled(
     (verdict,) = stalled(second)
 
     assert stalled(first) == []
-    assert (verdict.severity, verdict.confidence) == (Severity(severity), Confidence.PROVEN)
+    assert (verdict.severity, verdict.confidence) == (Severity(severity), Confidence.LIKELY)
     assert [other.kind for other in second.all_locks[0].verdicts] == [VerdictKind.STALLED_HOLDER]
     stopped = next(item for item in verdict.evidence if isinstance(item, ProgressStopped))
     assert 298.0 < stopped.for_s < 302.0
