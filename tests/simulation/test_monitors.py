@@ -8,11 +8,13 @@ import math
 
 import pytest
 
+from lockdoctor.core.analysis.context_builder import MAX_REQUEUE_S
 from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from tests.simulation.monitors import faults, look_alikes
 from tests.simulation.monitors.faults import ETCD_ALARM, FAULTS
 from tests.simulation.monitors.play import CHECK, SERVE, WATCH, Times, play
 from tests.simulation.monitors.promises import count_alarms, is_excused, judge, play_row
+from tests.simulation.monitors.service import TTL_S
 from tests.support.paths import ROOT
 
 SHORT = Times(start_s=-340.0, edit_s=400.0, change_s=480.0, fix_s=1000.0, end_s=1120.0)
@@ -79,6 +81,19 @@ def test_serve_keeps_a_finding_on_leases_over_its_rollovers(row, times):
     assert list(judge(row, SERVE, play(row, SERVE, times), times)) == []
 
 
-@pytest.mark.parametrize("row", [look_alikes.SlowLeader, look_alikes.IdleOrBusyPage], ids=name)
+def test_serve_ends_expiring_waiters_soon_after_the_last_one():
+    class Stopped(faults.ExpiringWaiters):
+        def fix(self):
+            """No standby takes their place."""
+
+    looks = play(Stopped, SERVE, SHORT._replace(end_s=1300.0))
+
+    last_s = max(look.at_s for look in looks if look.findings)
+    assert SHORT.fix_s < last_s < SHORT.fix_s + TTL_S + MAX_REQUEUE_S + 10
+
+
+@pytest.mark.parametrize(
+    "row", [look_alikes.SlowLeader, look_alikes.IdleOrBusyPage, look_alikes.PageInStep], ids=name
+)
 def test_healthy_look_alike_raises_no_alarm_in_serve(row):
     assert count_alarms(play(row, SERVE, SHORT)) == 0

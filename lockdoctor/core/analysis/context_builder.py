@@ -48,6 +48,9 @@ from lockdoctor.core.rules.outlier_rules import compute_usual_max_s
 from lockdoctor.core.rules.renewal_evidence import assess_waiters, is_renewed
 from lockdoctor.core.rules.session_rules import summarize_exited_creators
 
+MAX_REQUEUE_S = 60.0
+"""How long an alert on expiring waiters lasts with an empty queue, for one that tries again."""
+
 
 def count_needed_renewals(lock: Lock, thresholds: Thresholds) -> int:
     """
@@ -288,7 +291,8 @@ class LockContextBuilder:
         """Gather what earlier runs and old revisions show about a lock's previous holds."""
         prior_runs = self.data.prior_runs
         record = prior_runs.records.get(lock.id)
-        is_queued = lock.waiters or self.activity.for_lock(lock).expired_waiters
+        requeues_by = self.activity.for_lock(lock).last_expired_at + MAX_REQUEUE_S
+        is_queued = lock.waiters or self.prefix.latest.asked_at < requeues_by
         waiter_runs = count_runs_with_expiring_waiters(prior_runs, lock.id) if is_queued else 0
         return HistoryContext(
             record=record,

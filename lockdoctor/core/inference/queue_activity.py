@@ -350,6 +350,8 @@ class QueueActivity(Struct, frozen=True, kw_only=True):
     """The number of keys that left without acquiring the lock, excluding `expired_waiters`."""
     expired_waiters: int = 0
     """The number of keys whose lease expired while they waited."""
+    last_expired_at: float = -math.inf
+    """When the last of those left."""
     unrenewed_left_at: float = math.inf
     """When the first of those left that had never sent a keepalive."""
     gave_up_at: Mapping[LeaseId, float] = {}
@@ -476,6 +478,7 @@ def _summarize_queue(
         hand_overs=state.hand_overs,
         gave_up=state.gave_up - len(expired),
         expired_waiters=len(expired),
+        last_expired_at=max(expired.values(), default=-math.inf),
         unrenewed_left_at=min(unrenewed_at, default=math.inf),
         gave_up_at=gave_up_at,
         tried=frozenset(state.tried),

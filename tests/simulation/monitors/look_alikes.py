@@ -95,6 +95,18 @@ class IdleOrBusyPage(StalledByPage):
         self.later(30, setattr, self, "page", "idle")
 
 
+class PageInStep(IdleOrBusyPage):
+    """A page's two states repeat ten times per `max_stall`, which is about how often it is read."""
+
+    def begin(self):
+        self.join(b"leader", value=b"node-1")
+        self.every(12, self.work)
+
+    def work(self):
+        self.page = "busy"
+        self.later(6, setattr, self, "page", "idle")
+
+
 LOOK_ALIKES = (
     IdlePool,
     ContendedPool,
@@ -103,4 +115,5 @@ LOOK_ALIKES = (
     Batches,
     SlowLeader,
     IdleOrBusyPage,
+    PageInStep,
 )
