@@ -19,7 +19,7 @@ class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
         return (
             f"Held locks named {brief_name(self.pattern)} grew from"
             f" {self.before:,} to {self.count:,} in"
-            f" {duration(self.over_s)}, and no release was seen."
+            f" {duration(self.over_s)}, with no release seen in that time."
         )
 
 

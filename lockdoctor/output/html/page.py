@@ -311,7 +311,7 @@ def _list_session_steps(finding: Finding, report: Report, shared: list[Step]) ->
     """Yield what ends a session leak. Freeing the locks leaves its sessions and its cause."""
     if finding.verdict.kind in SESSION_LEAKS:
         if report.local_processes is None:
-            text = "scan --local prints the command that revokes the dropped sessions."
+            text = "scan --local offers to revoke the dropped sessions. Others may be a pool."
             search = find_process(report)
             command = "" if search.command in (step.command for step in shared) else search.command
             yield search._replace(command=command, text=text)

@@ -369,7 +369,7 @@ def allowed_in_another_cluster(clients):
 
 @scene('progress = "/progress/"\nmax_stall = "3s"\n' + WITHIN, is_scanned_first=True)
 def stalled(clients):
-    """The holder of a Go mutex is within its limit, but proven to make no progress (stalled)."""
+    """The holder of a Go mutex is within its limit, but seems to make no progress (stalled)."""
     clients.put("/progress/job", "1")
     clients.lock("/l/job")
 

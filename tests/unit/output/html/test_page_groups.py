@@ -89,7 +89,7 @@ def test_what_all_holds_of_a_deadlock_have_in_common_is_said_once():
 def test_session_leak_beside_a_lock_says_what_ends_it_and_that_the_code_must_be_fixed():
     card = to_text(render(sampled(plant, b"/plant/")).rpartition("<article")[2])
 
-    assert "revokes the dropped sessions" in card
+    assert "revoke the dropped sessions. Others may be a pool" in card
     assert "close every session" in card
 
 
