@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.serve.ended_findings import keep_recent
 from lockdoctor.commands.serve.metrics import Exporter
 from lockdoctor.core.analysis.live_events import EndedFinding, LiveState, LockEvent, ScanHealth
+from lockdoctor.core.locks.durations import DAY_S
 
 MAX_EVENTS = 1000
-"""How many events are kept per cluster, for the pages and for clients that reconnect."""
+"""How many events and ended findings are kept per cluster, for pages and reconnecting clients."""
 
 NO_LIVE_STATE = LiveState(at=0.0, report=None, health=ScanHealth())
 
@@ -87,7 +87,8 @@ class Board:
             self._events[cluster].append(replace(event, number=self.last_event_number))
         if live_state.report:
             known = (*self.ended.get(cluster, ()), *live_state.ended)
-            self.ended[cluster] = keep_recent(known, live_state.report)
+            recent = (one for one in known if live_state.report.ended_at - one.ended_at < DAY_S)
+            self.ended[cluster] = tuple(recent)[-MAX_EVENTS:]
         # A restarted scan has no report at first. Keep showing the previous one until it does.
         shown = live_state if live_state.report else replace(live_state, report=previous.report)
         self.live_states = {**self.live_states, cluster: shown}

@@ -13,13 +13,7 @@ from lockdoctor.output.html.builder import Markup, html_table, tag
 from lockdoctor.output.html.charts import format_hold_length
 from lockdoctor.output.rows import EMPTY_CELL
 
-MAX_KEPT = 1000
 MAX_SHOWN = 20
-
-
-def keep_recent(known: Iterable[EndedFinding], report: Report) -> tuple[EndedFinding, ...]:
-    """Drop the findings that ended over a day ago."""
-    return tuple(ended for ended in known if report.ended_at - ended.ended_at < DAY_S)[-MAX_KEPT:]
 
 
 def ended_section(

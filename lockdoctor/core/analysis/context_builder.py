@@ -271,7 +271,7 @@ class LockContextBuilder:
         """Return when any run last saw a waiter of a lock, unless that is long ago."""
         now, activity = self.prefix.latest.asked_at, self.activity.for_lock(lock)
         times = [activity.blocked_at or -math.inf, *activity.gave_up_at.values()]
-        times += [now] if lock.waiters else self._stored_waiter_times.get(lock.id, [])
+        times.append(now if lock.waiters else self._stored_waiter_times.get(lock.id, -math.inf))
         # On a busy etcd, the next run may not find this waiter again in the old revisions.
         reads = self.data.prior_runs.latest_revision_times
         if reads and (revision := max(gave_up.values(), default=-1)) >= self._recent_revision:
@@ -280,12 +280,10 @@ class LockContextBuilder:
         return max(times) if now - max(times) < RECENT_S else None
 
     @cached_property
-    def _stored_waiter_times(self) -> dict[LockId, list[float]]:
-        times: dict[LockId, list[float]] = {}
-        for seen in self.data.prior_runs.pending:
-            if seen.kind is VerdictKind.BLOCKED_QUEUE and seen.lock and seen.hold is None:
-                times.setdefault(seen.lock, []).append(seen.since_at)
-        return times
+    def _stored_waiter_times(self) -> dict[LockId | None, float]:
+        pending = sorted(self.data.prior_runs.pending, key=lambda one: one.since_at)
+        blocked = (one for one in pending if one.kind is VerdictKind.BLOCKED_QUEUE)
+        return {one.lock: one.since_at for one in blocked if one.hold is None}
 
     def _build_history_context(self, lock: Lock, hold: HoldContext) -> HistoryContext:
         """Gather what earlier runs and old revisions show about a lock's previous holds."""

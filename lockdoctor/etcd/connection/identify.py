@@ -231,7 +231,7 @@ async def _list_other_endpoints(
         # A member answers this from its own state, but only if the request requires no leader.
         listed = await member.cluster.MemberList(
             rpc.MemberListRequest(),
-            timeout=member.dial_timeout_s,
+            timeout=member.settings.dial_timeout_s,
             metadata=[item for item in request_metadata(token) if item != LEADER_REQUIRED],
         )
     except grpc.aio.AioRpcError:
@@ -269,11 +269,11 @@ async def _explain_unusable(reply: StatusReply | UnreachableMember, token: str |
         return NO_LEADER
     if is_from_learner(reply.error):
         return "it is a learner, which serves no reads"
-    member = reply.member
+    member, timeout_s = reply.member, reply.member.settings.dial_timeout_s
     if is_plain_http(reply.error):
         fallback = ONLY_HTTP
     elif is_timeout(reply.error):
-        fallback = f"no answer within {member.dial_timeout_s:g}s"
+        fallback = f"no answer within {timeout_s:g}s"
     elif is_connection_refused(reply.error):
         fallback = "it refused the connection, but answers again: it may have restarted"
     elif member.has_outdated_tls():  # the probe uses the new files, and so finds nothing wrong
@@ -281,7 +281,7 @@ async def _explain_unusable(reply: StatusReply | UnreachableMember, token: str |
     else:
         details = one_line(reply.error.details() or "")
         fallback = f"this is etcd, but not its client port ({details}): check the port"
-    return await diagnose_endpoint(member.endpoint, member.tls, member.dial_timeout_s, fallback)
+    return await diagnose_endpoint(member.endpoint, member.settings, timeout_s, fallback)
 
 
 async def _explain_not_etcd(
@@ -293,7 +293,7 @@ async def _explain_not_etcd(
     try:
         await reply.member.lease.LeaseLeases(
             rpc.LeaseLeasesRequest(),
-            timeout=reply.member.dial_timeout_s,
+            timeout=reply.member.settings.dial_timeout_s,
             metadata=request_metadata(token),
         )
     except grpc.aio.AioRpcError as error:

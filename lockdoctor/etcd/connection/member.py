@@ -27,14 +27,12 @@ class Member:
 
     def __init__(self, endpoint: Endpoint, settings: ConnectionSettings) -> None:
         """Create the channel. It connects on the first call, and reconnects by itself."""
-        self.endpoint = endpoint
-        self.tls: TlsSettings = settings
-        self.dial_timeout_s = settings.dial_timeout_s
+        self.endpoint, self.settings = endpoint, settings
         self._tls_files_hash = self._hash_tls_files()
         skips_verification = endpoint.uses_tls and settings.insecure_skip_tls_verify
-        self._relay = TlsRelay(endpoint, self.tls) if skips_verification else None
-        options = _channel_options(self.dial_timeout_s) + keepalive_options(settings)
-        self.channel = _channel(endpoint, self.tls, options, self._relay)
+        self._relay = TlsRelay(endpoint, settings) if skips_verification else None
+        options = _channel_options(settings.dial_timeout_s) + keepalive_options(settings)
+        self.channel = _channel(endpoint, settings, options, self._relay)
         self.kv = build_logged_stub("KV", self.channel, endpoint)
         self.lease = build_logged_stub("Lease", self.channel, endpoint)
         self.watch = build_logged_stub("Watch", self.channel, endpoint)
@@ -58,7 +56,7 @@ class Member:
     def _hash_tls_files(self) -> int | None:
         if not self.endpoint.uses_tls:
             return None
-        return hash((self.tls.read_roots(), self.tls.read_client_pair()))
+        return hash((self.settings.read_roots(), self.settings.read_client_pair()))
 
 
 def _channel(endpoint: Endpoint, tls: TlsSettings, options: Options, relay: TlsRelay | None) -> Any:
