@@ -115,7 +115,8 @@ def format_details(report: GuardReport) -> Iterator[str]:
         yield "A stopped keepalive usually means a missing Unlock or Close."
     for leftover in report.leftovers[:MAX_LISTED]:
         if leftover.was_closed and leftover.key:
-            yield f"{display_name(leftover.key.key)} {_CLOSED}. Unlock it before Close."
+            advice = "Unlock it before Close. If it is no mutex, set its `kind`, or use --baseline."
+            yield f"{display_name(leftover.key.key)} {_CLOSED}. {advice}"
     if any(leftover.has_expired for leftover in report.leftovers):
         yield (
             "If a test lets a lock expire on purpose, accept it with --baseline FILE."
