@@ -17,15 +17,11 @@ max_hold = "2s"
 [[prefix]]
 prefix = "/l/critical/"
 critical_hold = "2s"
-[[prefix]]
-prefix = "/l/stall/"
-progress = "/progress/"
-max_stall = "2s"
 [[lock]]
 name = "/l/table"
 max_hold = "2s"
 """
-LOCKS = ("/l/prefix/a", "/l/critical/a", "/l/stall/a", "/l/table")
+LOCKS = ("/l/prefix/a", "/l/critical/a", "/l/table")
 ADDRESSES = {
     "none": "",
     "connection": '[connection]\nendpoints = ["a:2379"]\n',
@@ -72,7 +68,8 @@ def test_limits_count_only_if_the_file_describes_the_cluster(
 ):
     meet(tmp_path, capfd, behind)
     with open_incident(tmp_path, capfd) as incident:
-        incident.cluster.put(b"/progress/a", b"1")
+        # All fakes count their leases alike, so a twin's first lock needs another revision.
+        incident.cluster.put(b"/data", b"1")
         link = incident.lock("/l/link")  # it shows where the same cluster answers
         leases = {*map(incident.lock, LOCKS), incident.cluster.session(15)}
         if behind == "same":

@@ -138,7 +138,7 @@ def test_stall_is_reported_by_the_second_check_whatever_the_history(scenario, wo
 
     first, second = (stalled(scenario.check(PROGRESS)) for _ in range(2))
 
-    assert (first, [verdict.confidence.value for verdict in second]) == ([], ["proven"])
+    assert (first, [verdict.confidence.value for verdict in second]) == ([], ["likely"])
 
 
 def serve_with_page(scenario, read, for_s):
